@@ -224,7 +224,7 @@ async fn follow_moves(mut steps: Steps, done: &str, wait: u64) -> Result<()> {
             Response::NotYet { why } => Ok((why, false)),
             Response::Replaced => Ok((done.to_string(), true)),
             Response::Replacing { shards_left: u32::MAX } => {
-                Ok(("some shard has no leader now; \"isochrone doctor\" says which".into(), false))
+                Ok(("the cluster cannot answer now; \"isochrone doctor\" says why".into(), false))
             }
             Response::Replacing { shards_left: left } => {
                 all = left.max(all);

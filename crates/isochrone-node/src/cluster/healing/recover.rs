@@ -103,7 +103,8 @@ impl Cluster {
         lines.extend(next.map(gap));
         if forced > 0 {
             // The ends of their logs may hold splits.
-            return Err(Error::Unavailable(format!("{forced} shards are being recovered")));
+            let subject = if forced == 1 { "1 shard is".into() } else { format!("{forced} shards are") };
+            return Err(Error::Unavailable(format!("{subject} being recovered")));
         }
         if act {
             self.remove_lost(lost).await?;
