@@ -28,6 +28,9 @@ isochrone_base::bugs! {
     "transfers-go-in-rounds" [SIM93] "one transfer that hangs keeps a slow node's next leadership there";
     "delayed-node-is-guessed" [SIM91] "a search for a leader asks a delayed node that nobody has named";
     "delayed-node-is-observed" [SIM91] "snapshots wait for the clock of a delayed node";
+    "unsteady-peer-is-awaited" [SIM91] "snapshots wait for a node whose links work only for moments";
+    "leaders-balance-beside-a-delayed-node" [SIM93]
+        "leaders move for balance while each new one has to wait for a delayed gateway";
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";

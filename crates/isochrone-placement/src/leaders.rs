@@ -30,6 +30,7 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
     free.sort_by_key(|(shard, _)| {
         (shard.at.range.start.is_empty(), Reverse((weight(shard), shard.at.shard)))
     });
+    let may_balance = !survey.nodes.values().any(|node| node.is_delayed);
     let mut given: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut transfers = Vec::new();
     for (shard, from) in free {
@@ -43,9 +44,8 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
         let voters = shard.at.members.voters.iter().copied().filter(|n| survey.nodes[n].is_available());
         let Some(to) = voters.min_by_key(|n| (rank(*n), weights[n])) else { continue };
         let given = given.entry(from).or_default();
-        if *given < TRANSFERS_PER_NODE
-            && (rank(to), weights[&to] + weight(shard)) < (rank(from), weights[&from])
-        {
+        let balances = may_balance && weights[&to] + weight(shard) < weights[&from];
+        if *given < TRANSFERS_PER_NODE && (rank(to) < rank(from) || (rank(to) == rank(from) && balances)) {
             *given += 1;
             weights.insert(from, weights[&from] - weight(shard));
             weights.insert(to, weights[&to] + weight(shard));

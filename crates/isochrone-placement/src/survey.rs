@@ -85,6 +85,8 @@ pub struct Node {
     pub commits: u64,
     /// It is much slower than its peers. It gets no replicas for balance, and is the last choice of leader.
     pub is_slow: bool,
+    /// Its answers come late. Each new leader waits for its locks, so no leadership moves only for balance.
+    pub is_delayed: bool,
     /// It is slow, or was so lately. It leads only what no other voter can.
     pub is_on_probation: bool,
     /// The healthy nodes that it reaches, or that reach it, only through others.
@@ -102,6 +104,7 @@ impl Node {
             replicas: 0,
             commits: 0,
             is_slow: false,
+            is_delayed: false,
             is_on_probation: false,
             detours: BTreeSet::new(),
         }

@@ -408,6 +408,19 @@ fn leaders_avoid_slow_nodes_first_and_cut_links_second() {
 }
 
 #[test]
+fn beside_a_delayed_node_leaders_move_only_to_better_places() {
+    let mut cluster = Cluster::new(&[""; 3], 6, 3, &[]);
+    (cluster.node(3).is_slow, cluster.node(3).is_delayed) = (true, true);
+    assert_eq!(plan(&cluster.is).transfers, []);
+    cluster.node(1).is_on_probation = true;
+    cluster.settle();
+    assert_eq!(cluster.leaders(), [0, 6, 0]);
+    (cluster.node(1).is_on_probation, cluster.node(3).is_delayed) = (false, false);
+    cluster.settle();
+    assert_eq!(cluster.leaders(), [3, 3, 0]);
+}
+
+#[test]
 fn only_quick_nodes_with_direct_links_get_replicas_for_balance() {
     let receivers = |fault: fn(&mut Cluster)| {
         let mut cluster = Cluster::new(&[""; 5], 10, 3, &[]);

@@ -45,7 +45,7 @@ impl Cluster {
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
             self.every(OFTEN, |this| async move {
                 if this.version().has(isochrone_base::version::CONCURRENCY) {
-                    this.router.observer.probe(|node| this.is_fenced(node), &this.mesh.paces()).await;
+                    this.router.observer.probe(|node| this.is_fenced(node), &this.mesh.delayed_nodes()).await;
                 }
             }),
             Box::pin(self.clone().fence_predecessors()),

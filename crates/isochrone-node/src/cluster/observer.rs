@@ -17,7 +17,7 @@
 //! Such nodes are probed in the background, and reads at them keep their window. A node that has just started
 //! does not answer, because its clock may not have reached what its earlier process acknowledged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -32,7 +32,6 @@ use isochrone_placement::Locality;
 use isochrone_shard::api::Observation;
 
 use super::calls::Call;
-use super::mesh::Pace;
 use super::message::{Answer, Kind, Message, put_text, take_text};
 use super::{UNCERTAINTY, hear_clock};
 
@@ -203,11 +202,10 @@ impl Observer {
     }
 
     /// Asks the silent nodes, so that later rounds can count on them. To be called several times a second.
-    pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool, paces: &BTreeMap<NodeId, Pace>) {
+    pub(super) async fn probe(&self, is_removed: impl Fn(NodeId) -> bool, delayed: &BTreeSet<NodeId>) {
         self.know(self.network.peers().into_iter().map(|peer| peer.node));
         for (node, peer) in self.peers().iter_mut() {
-            let is_delayed =
-                paces.get(node) == Some(&Pace::Delayed) && !bank::has("delayed-node-is-observed");
+            let is_delayed = delayed.contains(node) && !bank::has("delayed-node-is-observed");
             *peer = match *peer {
                 _ if is_removed(*node) => Peer::Removed,
                 Peer::Near(_) | Peer::Silent if is_delayed => Peer::Delayed,

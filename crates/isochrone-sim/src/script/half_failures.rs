@@ -1,7 +1,7 @@
 //! One lasting fault each, under the canaries (SIM90 to SIM92). The victim leads the meta range.
 //!
 //! Invariant SIM93: leaders and sequences leave a slow node, and leaders return to it slowly. They also leave
-//! the ends of a cut link.
+//! the ends of a cut link. While a node is delayed, none moves only for balance.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -266,6 +266,30 @@ pub fn flapping<const OFF_MS: u32>(seed: u64) -> Result<(), String> {
 pub fn delayed_node(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, c]) = open(seed)?;
     stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(80 * MS))))
+}
+
+/// All links of one node work for so short a time, and so seldom, that its reports expire in between.
+pub fn links_work_for_moments(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c]) = open(seed)?;
+    let links = both_ways(&[(a, c), (b, c)], LinkFault::LosesAll);
+    stage.endure(Lasting::Flapping(links, 4_150 * MS, 350 * MS))
+}
+
+/// One of the two quick nodes comes to lead all shards, while the third is delayed.
+pub fn no_balancing_beside_a_delayed_node(seed: u64) -> Result<(), String> {
+    let (mut stage, [busy, idle, delayed]) = open(seed)?;
+    let links = both_ways(&[(delayed, busy), (delayed, idle)], LinkFault::Delays(80 * MS));
+    stage.world.net.set_link_faults(links);
+    stage.until(10 * SECOND, "it leads nothing", |stage| {
+        stage.is_slow(delayed) && stage.led_by(delayed) == 0
+    })?;
+    stage.wait(3 * SECOND)?;
+    // A transfer by an operator would pin the leaders.
+    for (shard, _) in stage.node(idle).ok_or("a node is down")?.local.shards().leading() {
+        stage.spawn(idle, move |node| async move { node.groups.transfer(shard, busy).await });
+    }
+    stage.wait(5 * SECOND)?;
+    stage.leads_nothing(idle)
 }
 
 /// A node stands still for a second, again and again. A third stop would exceed the bound of a stall.

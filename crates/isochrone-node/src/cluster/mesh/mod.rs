@@ -27,7 +27,7 @@ mod syncs;
 mod tests;
 mod topology;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -116,6 +116,11 @@ impl Mesh {
     /// The nodes that say they are slow, this one included.
     pub(crate) fn slow_nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         self.paces().into_iter().filter(|(_, pace)| pace.is_slow()).map(|(node, _)| node)
+    }
+
+    /// The nodes whose answers may come late, this one included. Nothing waits for them that need not.
+    pub(super) fn delayed_nodes(&self) -> BTreeSet<NodeId> {
+        lock(&self.topology).delayed_nodes()
     }
 
     /// How this node compares with its peers.

@@ -71,9 +71,20 @@ pub(super) fn choose(
     chosen
 }
 
+/// The state of each link of a path. One that nobody reports counts as down.
+fn states<'a>(graph: &'a Graph, from: NodeId, path: &'a [NodeId]) -> impl Iterator<Item = LinkState> + 'a {
+    [from].into_iter().chain(path.iter().copied()).zip(path).map(|(from, to)| {
+        let link = graph.get(&from).and_then(|links| links.iter().find(|link| link.to == *to));
+        link.map_or(LinkState::Down, |link| link.state)
+    })
+}
+
 /// Does every link of a path still carry messages?
 pub(super) fn is_intact(graph: &Graph, from: NodeId, path: &[NodeId]) -> bool {
-    [from].iter().chain(path).zip(path).all(|(from, to)| {
-        graph.get(from).is_some_and(|links| links.iter().any(|link| link.to == *to && cost(link).is_some()))
-    })
+    states(graph, from, path).all(|state| state != LinkState::Down)
+}
+
+/// Is no link of a path on probation?
+pub(super) fn is_trusted(graph: &Graph, from: NodeId, path: &[NodeId]) -> bool {
+    states(graph, from, path).all(|state| state == LinkState::Up)
 }

@@ -1,7 +1,7 @@
 //! What one node knows of all links and of its own speed, and the paths that follow from it. It sends
 //! nothing and reads no clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use isochrone_base::{NodeId, bank};
@@ -10,7 +10,7 @@ use isochrone_net::limits::SILENCE_MAX;
 use super::link::{Detector, Median};
 use super::outlier::{Outlier, Sample};
 use super::paths::{self, Graph, Path};
-use super::report::{Link, LinkState, Probe, Report, Vitals};
+use super::report::{Link, LinkState, Pace, Probe, Report, Vitals};
 use super::syncs::SyncTime;
 
 /// A report, or a sync time, counts for this long.
@@ -29,6 +29,8 @@ struct Peer {
     report: Option<(Report, Duration)>,
     /// `None`: it is unreachable.
     path: Option<Path>,
+    /// Even the best path has a link on probation.
+    is_distrusted: bool,
     /// For how long it has been unreachable, or reachable only through others.
     unreachable_for: Duration,
     relayed_for: Duration,
@@ -67,6 +69,17 @@ impl Topology {
     /// This node's report, and the fresh ones of its peers.
     pub(super) fn reports(&self) -> impl Iterator<Item = &Report> {
         [&self.own].into_iter().chain(self.peers.values().filter_map(Peer::report))
+    }
+
+    /// The nodes that say they are delayed, and those to which only links on probation lead. The reports of
+    /// the latter may be too rare to count.
+    pub(super) fn delayed_nodes(&self) -> BTreeSet<NodeId> {
+        let reported = self.reports().filter(|report| report.vitals.pace == Pace::Delayed);
+        let distrusted = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_distrusted && !bank::has("unsteady-peer-is-awaited"));
+        reported.map(|report| report.node).chain(distrusted.map(|(node, _)| *node)).collect()
     }
 
     /// Each peer, with the state of the direct link and the path to it.
@@ -231,7 +244,11 @@ impl Topology {
         let is_broken =
             |peer: &Peer| peer.path.as_ref().is_some_and(|path| !paths::is_intact(&graph, me, path));
         let broken = self.peers.iter().filter(|(_, peer)| is_broken(peer)).map(|(node, _)| *node).collect();
-        self.peers.iter_mut().for_each(|(node, peer)| peer.path = chosen.remove(node));
+        let distrusted = chosen.iter().filter(|(_, path)| !paths::is_trusted(&graph, me, path));
+        let distrusted = BTreeSet::from_iter(distrusted.map(|(node, _)| *node));
+        for (node, peer) in &mut self.peers {
+            (peer.path, peer.is_distrusted) = (chosen.remove(node), distrusted.contains(node));
+        }
         broken
     }
 }

@@ -17,7 +17,10 @@ use crate::cluster::routes::descriptor;
 use crate::cluster::{Cluster, Peer, SILENT_AFTER};
 
 /// Marks the nodes that should get fewer leaderships and replicas than others.
-fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report]) {
+fn add_handicaps(nodes: &mut BTreeMap<NodeId, Node>, reports: &[Report], delayed: &BTreeSet<NodeId>) {
+    for (id, node) in nodes.iter_mut() {
+        node.is_delayed = delayed.contains(id) && !bank::has("leaders-balance-beside-a-delayed-node");
+    }
     let mut cut = BTreeSet::new();
     for Report { node, links, vitals, .. } in reports {
         let relayed = links.iter().filter(|link| link.via.is_some() && !bank::has("leaders-stay-at-a-cut"));
@@ -114,7 +117,7 @@ impl Cluster {
         }
         nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
         drop(peers);
-        add_handicaps(&mut nodes, &self.mesh.reports());
+        add_handicaps(&mut nodes, &self.mesh.reports(), &self.mesh.delayed_nodes());
         Survey { now: self.clock.physical(), nodes, shards, targets, policy }
     }
 

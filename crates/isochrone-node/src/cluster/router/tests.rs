@@ -1,5 +1,4 @@
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use isochrone_base::{Bytes, TxnId};
 use isochrone_env::fake::{ManualClock, NoWait};
@@ -13,28 +12,75 @@ use isochrone_storage::MemEngine;
 
 use super::*;
 
-/// Counts the calls, and reaches nobody.
-#[derive(Default)]
-struct Counting(AtomicUsize);
+type Answers = dyn Fn(NodeId, &Request) -> Option<Response> + Send + Sync;
 
-impl Network for Counting {
+/// Answers by a function, whose `None` stands for a node that is gone. It records who was asked.
+struct Nodes {
+    answers: Box<Answers>,
+    asked: Mutex<Vec<u32>>,
+}
+
+impl Nodes {
+    fn new(answers: impl Fn(NodeId, &Request) -> Option<Response> + Send + Sync + 'static) -> Arc<Nodes> {
+        Arc::new(Nodes { answers: Box::new(answers), asked: Mutex::default() })
+    }
+
+    fn take_asked(&self) -> Vec<u32> {
+        std::mem::take(&mut self.asked.lock().unwrap())
+    }
+}
+
+impl Network for Nodes {
     fn send(&self, _: NodeId, _: Bytes) -> bool {
         false
     }
     fn call(
         &self,
-        _: NodeId,
+        node: NodeId,
         _: Lane,
-        _: Bytes,
+        body: Bytes,
         _: Duration,
     ) -> isochrone_net::BoxFuture<'static, Result<Bytes, CallError>> {
-        self.0.fetch_add(1, Ordering::Relaxed);
-        Box::pin(std::future::ready(Err(CallError::NotSent("nobody is there".into()))))
+        let (_, body) = super::super::take_stamp(body.slice(1..)).unwrap();
+        self.asked.lock().unwrap().push(node.0);
+        let answer = (self.answers)(node, &Request::decode(body).unwrap()).map(|response| {
+            let mut answer = Vec::new();
+            put_ts(&mut answer, Timestamp::MIN);
+            answer.extend_from_slice(&response.encode());
+            answer.into()
+        });
+        Box::pin(std::future::ready(answer.ok_or_else(|| CallError::NotSent("it is gone".into()))))
     }
     fn set_peer(&self, _: NodeId, _: &str) {}
     fn peers(&self) -> Vec<PeerStatus> {
         Vec::new()
     }
+}
+
+/// The router of node 5, which has no replica.
+fn router(time: Arc<ManualClock>, network: Arc<Nodes>) -> Router {
+    let clock = Arc::new(Hlc::new(time, Timestamp::MIN));
+    let shards = Shards::open(Arc::new(MemEngine::new()), NodeId(5), clock.clone(), Config::default());
+    let local = LocalShards::new(shards.unwrap(), Arc::new(Never), Arc::new(NoWait), Routing::Cluster);
+    let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
+    Router::new(NodeId(5), Arc::new(local), clock, network, observer)
+}
+
+/// The only shard.
+fn shard(epoch: u64, members: &[u32], leader: Option<u32>) -> Descriptor {
+    let members = Vec::from_iter(members.iter().copied().map(NodeId)).into();
+    Descriptor {
+        shard: ShardId(1),
+        range: KeyRange::all(),
+        epoch,
+        members,
+        leader: leader.map(NodeId),
+        term: 6,
+    }
+}
+
+fn not_served() -> Response {
+    Response::Error(Error::NotServed("no shard of this node holds it".into()))
 }
 
 struct Never;
@@ -80,7 +126,7 @@ async fn reads_of_the_past_take_no_hop() {
         Entry { term: 6, seq: 1, closed: Timestamp::MIN, read_limit: p, command, piggybacked: Vec::new() };
     shards.apply_entries(ShardId(1), &[(11, 6, entry.encode())]).unwrap();
     let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
-    let network = Arc::new(Counting::default());
+    let network = Nodes::new(|_, _| None);
     let observer = Observer::new(NodeId(2), &Default::default(), clock.clone(), network.clone());
     let router = Router::new(NodeId(2), local.clone(), clock, network.clone(), observer);
     let closed = p.plus_micros(1_000);
@@ -99,70 +145,30 @@ async fn reads_of_the_past_take_no_hop() {
         }
     }
     assert_eq!(router.get(who(p.prev()), b"k").await, Ok(None));
-    assert_eq!((router.hops(), network.0.load(Ordering::Relaxed)), (0, 0));
+    assert_eq!((router.hops(), network.take_asked().len()), (0, 0));
     // Not closed yet; with a window.
     assert!(router.get(who(closed.next()), b"k").await.is_err());
     let window = ReadAs { uncertain_to: closed.next(), ..who(closed) };
     assert!(router.scan(window, &KeyRange::all(), false, 10, 1_000).await.is_err());
     assert!(router.hops() >= 2);
-    assert_eq!(router.hops(), network.0.load(Ordering::Relaxed) as u64);
-}
-
-/// Some nodes have a shard, and nothing in it; who was asked; and whether nobody can be reached at all.
-struct Holders(Mutex<(Vec<NodeId>, Vec<NodeId>)>, AtomicBool);
-
-impl Network for Holders {
-    fn send(&self, _: NodeId, _: Bytes) -> bool {
-        false
-    }
-    fn call(
-        &self,
-        node: NodeId,
-        _: Lane,
-        body: Bytes,
-        _: Duration,
-    ) -> isochrone_net::BoxFuture<'static, Result<Bytes, CallError>> {
-        let (_, body) = super::super::take_stamp(body.slice(1..)).unwrap();
-        let request = Request::decode(body).unwrap();
-        let (holders, asked) = &mut *self.0.lock().unwrap();
-        asked.push(node);
-        if self.1.load(Ordering::Relaxed) {
-            return Box::pin(std::future::ready(Err(CallError::NotSent("it is gone".into()))));
-        }
-        let response = match (holders.contains(&node), request.key()) {
-            (true, b"split") => Response::Prepared(Prepared::OutOfRange),
-            (true, _) => Response::Seen(None),
-            (false, _) => Response::Error(Error::NotServed("no shard of this node holds it".into())),
-        };
-        let mut answer = Vec::new();
-        put_ts(&mut answer, Timestamp::MIN);
-        answer.extend_from_slice(&response.encode());
-        Box::pin(std::future::ready(Ok(answer.into())))
-    }
-    fn set_peer(&self, _: NodeId, _: &str) {}
-    fn peers(&self) -> Vec<PeerStatus> {
-        Vec::new()
-    }
+    assert_eq!(router.hops(), network.take_asked().len() as u64);
 }
 
 /// Whoever led a shard may have left its group: it says so, and is not asked for ever.
 #[tokio::test]
 async fn who_has_no_replica_any_more_costs_a_hop() {
-    let clock = Arc::new(Hlc::new(Arc::new(ManualClock::new(1_000_000)), Timestamp::MIN));
-    let engine = Arc::new(MemEngine::new());
-    let shards = Shards::open(engine, NodeId(5), clock.clone(), Config::default()).unwrap();
-    let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
-    let network = Arc::new(Holders(Mutex::new((vec![NodeId(3)], Vec::new())), AtomicBool::new(false)));
-    let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
-    let router = Router::new(NodeId(5), local, clock, network.clone(), observer);
-    let heard = Descriptor {
-        shard: ShardId(1),
-        range: KeyRange::all(),
-        epoch: 1,
-        members: vec![NodeId(1), NodeId(3)].into(),
-        leader: Some(NodeId(1)),
-        term: 6,
-    };
+    // The nodes that have the shard, and nothing in it. `None`: nobody can be reached.
+    let holders = Arc::new(Mutex::new(Some(vec![NodeId(3)])));
+    let network = Nodes::new({
+        let holders = holders.clone();
+        move |node, request| match (holders.lock().unwrap().as_ref()?.contains(&node), request.key()) {
+            (true, b"split") => Some(Response::Prepared(Prepared::OutOfRange)),
+            (true, _) => Some(Response::Seen(None)),
+            (false, _) => Some(not_served()),
+        }
+    });
+    let router = router(Arc::new(ManualClock::new(1_000_000)), network.clone());
+    let heard = shard(1, &[1, 3], Some(1));
     router.hear(vec![heard.clone()]);
     let who = ReadAs {
         txn: TxnId(9),
@@ -170,8 +176,8 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
         uncertain_to: Timestamp::MAX,
         observed: Timestamp::MIN,
     };
-    let asked = || std::mem::take(&mut network.0.lock().unwrap().1);
-    for expected in [vec![NodeId(1), NodeId(3)], vec![NodeId(3)]] {
+    let asked = || network.take_asked();
+    for expected in [vec![1, 3], vec![3]] {
         assert_eq!(router.get(who, b"k").await, Ok(None));
         assert_eq!(asked(), expected);
     }
@@ -179,19 +185,17 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
     // It was split, and nobody said so: others are asked where its keys are. Until they say so it is asked as before.
     let piece = PieceId { txn: TxnId(9), piece: 0, key: b"split".to_vec(), deadline: Timestamp::MAX };
     assert!(router.probe(piece).await.is_err() && !router.knows_everything());
-    assert_eq!(asked(), [NodeId(3)]);
+    assert_eq!(asked(), [3]);
     router.hear(Vec::new());
     assert!(!router.knows_everything(), "nobody said anything");
-    assert_eq!((router.get(who, b"k").await, asked()), (Ok(None), vec![NodeId(3)]));
+    assert_eq!((router.get(who, b"k").await, asked()), (Ok(None), vec![3]));
     // Of what is said the newest counts, whoever is heard last.
-    let members = vec![NodeId(3), NodeId(4)].into();
-    let moved = Descriptor { members, leader: Some(NodeId(3)), epoch: 2, ..heard.clone() };
+    let moved = shard(2, &[3, 4], Some(3));
     router.hear(vec![moved.clone(), heard]);
     assert!(router.knows_everything());
     // All of them left, or their machines are gone: what was heard is of no use.
     for is_gone in [false, true] {
-        *network.0.lock().unwrap() = (Vec::new(), Vec::new());
-        network.1.store(is_gone, Ordering::Relaxed);
+        *holders.lock().unwrap() = (!is_gone).then(Vec::new);
         assert!(router.get(who, b"k").await.is_err());
         assert_eq!(asked().len(), 2);
         assert!(!router.knows_everything(), "gone: {is_gone}");
@@ -200,51 +204,22 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
     }
 }
 
-/// Each node answers after this long that the next one leads.
-struct Redirecting(Arc<ManualClock>, Duration);
-
-impl Network for Redirecting {
-    fn send(&self, _: NodeId, _: Bytes) -> bool {
-        false
-    }
-    fn call(
-        &self,
-        node: NodeId,
-        _: Lane,
-        _: Bytes,
-        _: Duration,
-    ) -> isochrone_net::BoxFuture<'static, Result<Bytes, CallError>> {
-        self.0.advance(self.1);
-        let error = Error::NotLeader { shard: ShardId(1), leader: Some(NodeId(node.0 % 3 + 1)) };
-        let mut answer = Vec::new();
-        put_ts(&mut answer, Timestamp::MIN);
-        answer.extend_from_slice(&Response::Error(error).encode());
-        Box::pin(std::future::ready(Ok(answer.into())))
-    }
-    fn set_peer(&self, _: NodeId, _: &str) {}
-    fn peers(&self) -> Vec<PeerStatus> {
-        Vec::new()
-    }
-}
-
+/// Each node answers after a while that the next one leads.
 #[tokio::test]
 async fn a_lock_that_has_queued_takes_no_further_hop() {
     for (answer_ms, hops) in [(500, 3), (501, 1)] {
         let time = Arc::new(ManualClock::new(1_000_000));
-        let clock = Arc::new(Hlc::new(time.clone(), Timestamp::MIN));
-        let shards = Shards::open(Arc::new(MemEngine::new()), NodeId(5), clock.clone(), Config::default());
-        let local = LocalShards::new(shards.unwrap(), Arc::new(Never), Arc::new(NoWait), Routing::Cluster);
-        let network = Arc::new(Redirecting(time, Duration::from_millis(answer_ms)));
-        let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
-        let router = Router::new(NodeId(5), Arc::new(local), clock, network, observer);
-        router.hear(vec![Descriptor {
-            shard: ShardId(1),
-            range: KeyRange::all(),
-            epoch: 1,
-            members: [1, 2, 3].map(NodeId).to_vec().into(),
-            leader: Some(NodeId(1)),
-            term: 6,
-        }]);
+        let router = router(
+            time.clone(),
+            Nodes::new(move |node, _| {
+                time.advance(Duration::from_millis(answer_ms));
+                Some(Response::Error(Error::NotLeader {
+                    shard: ShardId(1),
+                    leader: Some(NodeId(node.0 % 3 + 1)),
+                }))
+            }),
+        );
+        router.hear(vec![shard(1, &[1, 2, 3], Some(1))]);
         let locked = router.lock(TxnId(9), b"k", LockMode::Update, Timestamp::MAX, Duration::from_secs(1));
         let refusal = Error::NotServed(format!("node {hops} does not lead shard 1"));
         assert_eq!((locked.await, router.hops()), (Err(refusal), hops));
@@ -254,32 +229,21 @@ async fn a_lock_that_has_queued_takes_no_further_hop() {
 /// Node 1 no longer has the shard, and node 2 is delayed.
 #[tokio::test]
 async fn a_delayed_node_is_asked_only_if_it_is_said_to_lead() {
-    let clock = Arc::new(Hlc::new(Arc::new(ManualClock::new(1_000_000)), Timestamp::MIN));
-    let shards = Shards::open(Arc::new(MemEngine::new()), NodeId(5), clock.clone(), Config::default());
-    let local = LocalShards::new(shards.unwrap(), Arc::new(Never), Arc::new(NoWait), Routing::Cluster);
-    let network = Arc::new(Holders(Mutex::default(), AtomicBool::new(false)));
-    let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
-    observer.know([NodeId(2)]);
-    observer.probe(|_| false, &[(NodeId(2), super::super::mesh::Pace::Delayed)].into()).await;
-    let router = Router::new(NodeId(5), Arc::new(local), clock, network.clone(), observer);
+    let network = Nodes::new(|_, _| Some(not_served()));
+    let router = router(Arc::new(ManualClock::new(1_000_000)), network.clone());
+    router.observer.know([NodeId(2)]);
+    router.observer.probe(|_| false, &[NodeId(2)].into()).await;
     bank::assert_finds("delayed-node-is-guessed", {
-        let (router, network) = (std::panic::AssertUnwindSafe(&router), &network);
+        let (router, network) =
+            (std::panic::AssertUnwindSafe(&router), std::panic::AssertUnwindSafe(&network));
         let epoch = AtomicU64::new(1);
         move || {
             for (leader, expected) in [(Some(1), &[1, 3][..]), (None, &[1, 3]), (Some(2), &[2, 1, 3])] {
-                router.hear(vec![Descriptor {
-                    shard: ShardId(1),
-                    range: KeyRange::all(),
-                    epoch: epoch.fetch_add(1, Ordering::Relaxed),
-                    members: [1, 2, 3].map(NodeId).to_vec().into(),
-                    leader: leader.map(NodeId),
-                    term: 6,
-                }]);
+                router.hear(vec![shard(epoch.fetch_add(1, Ordering::Relaxed), &[1, 2, 3], leader)]);
                 let who =
                     ReadAs { uncertain_to: Timestamp::MAX, ..ReadAs::exactly(TxnId(9), Timestamp::MIN) };
                 assert!(futures_util::FutureExt::now_or_never(router.get(who, b"k")).unwrap().is_err());
-                let asked = std::mem::take(&mut network.0.lock().unwrap().1);
-                assert_eq!(Vec::from_iter(asked.iter().map(|node| node.0)), expected);
+                assert_eq!(network.take_asked(), expected);
             }
         }
     });
