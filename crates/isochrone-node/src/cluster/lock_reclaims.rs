@@ -33,6 +33,7 @@ use tokio::task::JoinSet;
 use super::Cluster;
 use super::background::tried;
 use super::calls::Call;
+use super::mesh::Pace;
 use super::message::{HeldLock, Reclaim, Reclaimed};
 
 /// Longest wait for the gateways. The mesh takes up to 1,150 ms to notice a cut link, and the call is then
@@ -111,8 +112,9 @@ impl Cluster {
                 biased;
                 Some(gateway) = calls.next() => { awaited.remove(&gateway); }
                 () = &mut pause => {
-                    let delayed = self.mesh.delayed_nodes();
-                    let is_delayed = |node: &NodeId| *node != self.identity.node && delayed.contains(node);
+                    let paces = self.mesh.paces();
+                    let is_delayed =
+                        |n: &NodeId| *n != self.identity.node && paces.get(n) == Some(&Pace::Delayed);
                     if awaited.iter().all(is_delayed) && !bank::has("delayed-gateway-awaited") {
                         return;
                     }

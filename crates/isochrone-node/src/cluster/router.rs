@@ -201,8 +201,7 @@ impl Router {
         Some((shard, voters))
     }
 
-    /// A delayed node gives its leaderships away, and would take long to say so. If it does lead, the other
-    /// replicas name it.
+    /// A delayed node seldom leads, and would take long to say so. If it does, the other replicas name it.
     pub(super) fn is_worth_a_guess(&self, node: NodeId) -> bool {
         !self.observer.is_delayed(node) || bank::has("delayed-node-is-guessed")
     }

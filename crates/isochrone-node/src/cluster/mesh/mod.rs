@@ -118,7 +118,7 @@ impl Mesh {
         self.paces().into_iter().filter(|(_, pace)| pace.is_slow()).map(|(node, _)| node)
     }
 
-    /// The nodes whose answers may come late, this one included. Nothing waits for them that need not.
+    /// The nodes whose answers may come late, this one included.
     pub(super) fn delayed_nodes(&self) -> BTreeSet<NodeId> {
         lock(&self.topology).delayed_nodes()
     }

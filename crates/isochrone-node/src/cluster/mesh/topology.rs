@@ -72,13 +72,12 @@ impl Topology {
     }
 
     /// The nodes that say they are delayed, and those to which only links on probation lead. The reports of
-    /// the latter may be too rare to count.
+    /// the latter may be too rare to count. A node that trusts no link of its own blames nobody (HF4).
     pub(super) fn delayed_nodes(&self) -> BTreeSet<NodeId> {
         let reported = self.reports().filter(|report| report.vitals.pace == Pace::Delayed);
-        let distrusted = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| peer.is_distrusted && !bank::has("unsteady-peer-is-awaited"));
+        let can_compare = self.own.links.iter().any(|link| link.state == LinkState::Up)
+            && !bank::has("unsteady-peer-is-awaited");
+        let distrusted = self.peers.iter().filter(|(_, peer)| can_compare && peer.is_distrusted);
         reported.map(|report| report.node).chain(distrusted.map(|(node, _)| *node)).collect()
     }
 
