@@ -543,6 +543,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_error_that_names_nodes_advises_removing_them() {
+        let said = |silent: &[NodeId]| unanswered(silent, LEASE);
+        assert!(said(&[NodeId(2), NodeId(4)]).contains("(2, 4); start them"));
+        assert!(!said(&[]).contains("decommission"));
+    }
+
+    #[test]
     fn a_record_without_supporters_keeps_the_form_of_version_3() {
         let old = Bytes::from([&[1_u8, 2, 3][..], &[0; 8], &[0, 0, 1], &[0; 8]].concat());
         let mut record = decode(&old).unwrap();

@@ -129,6 +129,15 @@ pub struct Balance {
     pub closed_lag: Duration,
 }
 
+/// Whether a shard's leader is pinned, before and after an operator transfers it to where it is.
+pub fn pinned_in_place(seed: u64) -> Result<[bool; 2], String> {
+    let mut stage = Stage::open_with(Options { nodes: 3, ..Options::quiet(seed) }, false, &[])?;
+    let before = stage.balanced()?.shards.remove(0);
+    let (shard, leader) = (before.at.shard, before.at.leader.ok_or("the shard has no leader")?);
+    stage.insist(FIRST, move |node| async move { node.store.transfer_leader(shard, leader).await })?;
+    Ok([before.pinned, stage.survey()?.shards[0].pinned])
+}
+
 /// So many nodes get so many more shards.
 pub fn balance(seed: u64, nodes: u32, shards: u64) -> Result<Balance, String> {
     let mut stage = Stage::open_with(Options { nodes, ..Options::quiet(seed) }, false, &[])?;

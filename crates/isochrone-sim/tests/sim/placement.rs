@@ -6,7 +6,13 @@ use std::time::Duration;
 use isochrone_base::version::Speaks;
 use isochrone_sim::script::placement::{
     balance, compared_under_repeats, continents, idle_leader_dies, idle_shard_is_read, news_from,
+    pinned_in_place,
 };
+
+#[test]
+fn a_transfer_to_the_present_leader_pins_it() {
+    assert_eq!(pinned_in_place(1), Ok([false, true]));
+}
 
 #[test]
 fn a_cluster_balances_and_goes_quiet() {

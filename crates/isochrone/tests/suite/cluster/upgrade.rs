@@ -36,7 +36,7 @@ async fn restart(cluster: &mut Cluster, node: u32) {
     cluster.restart(node).await;
 }
 
-/// Every node takes a row and sees them all.
+/// Every node takes a row and sees them all. Each also changes the schema, which all others then show.
 async fn every_node_serves(cluster: &Cluster, rows: &mut i64) {
     for node in cluster.nodes() {
         let client = cluster.connect(node).await;
@@ -44,6 +44,11 @@ async fn every_node_serves(cluster: &Cluster, rows: &mut i64) {
         *rows += 1;
         let seen: i64 = client.query_one("SELECT count(*) FROM t", &[]).await.unwrap().get(0);
         assert_eq!(seen, *rows, "node {node}");
+        client.batch_execute(&format!("CREATE OR REPLACE VIEW latest AS SELECT {rows}::int8")).await.unwrap();
+        for other in cluster.nodes() {
+            let shown = cluster.connect(other).await.query_one("TABLE latest", &[]).await.unwrap();
+            assert_eq!(shown.get::<_, i64>(0), *rows, "node {other} after DDL at node {node}");
+        }
     }
 }
 
