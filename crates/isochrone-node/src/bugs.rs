@@ -31,6 +31,7 @@ isochrone_base::bugs! {
     "unsteady-peer-is-awaited" [SIM91] "snapshots wait for a node whose links work only for moments";
     "leaders-balance-beside-a-delayed-node" [SIM93]
         "leaders move for balance while each new one has to wait for a delayed gateway";
+    "last-probation-is-blamed" [HF4] "after an outage of all links, the node that trusts them last is slow";
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";

@@ -40,6 +40,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("delayed-node-is-observed", half_failures::delayed_node),
     ("unsteady-peer-is-awaited", half_failures::links_work_for_moments),
     ("leaders-balance-beside-a-delayed-node", half_failures::no_balancing_beside_a_delayed_node),
+    ("last-probation-is-blamed", half_failures::outage_of_all_links),
     ("delayed-owner-stays", half_failures::delayed_node),
     ("slow-idle-owner-is-asked", half_failures::idle_sequence_at_a_delayed_node),
     ("sequence-reads-one-by-one", half_failures::sequence_over_slow_links),

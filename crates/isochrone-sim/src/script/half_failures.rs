@@ -459,6 +459,24 @@ pub fn slow_everywhere(seed: u64) -> Result<(), String> {
     slow.map_or(Ok(()), |node| Err(format!("HF4: node {} counts as slow", node.id)))
 }
 
+/// All links fail at once (HF4). Those of one node have failed before, so their probation is longer.
+pub fn outage_of_all_links(seed: u64) -> Result<(), String> {
+    let (mut stage, nodes @ [a, b, c]) = (Stage::open(seed, false, [0; 3])?, [1, 2, 3].map(NodeId));
+    for (links, calm) in [(&[(a, b), (a, c)][..], 10 * SECOND), (&[(a, b), (a, c), (b, c)], SECOND)] {
+        stage.world.net.set_link_faults(both_ways(links, LinkFault::LosesAll));
+        stage.wait(1_600 * MS)?;
+        stage.world.net.set_link_faults(LinkFaults::new());
+        stage.wait(calm)?;
+    }
+    for _ in 0..120 {
+        stage.wait(100 * MS)?;
+        if let Some(node) = nodes.into_iter().find(|node| stage.is_slow(*node)) {
+            return Err(format!("HF4: node {node} counts as slow at {:?}", stage.now()));
+        }
+    }
+    Ok(())
+}
+
 /// A leader commits without its disk, long before anybody finds it slow. It flushes its rows and loses
 /// power. Its log must hold all that its rows do (C1).
 pub fn commits_without_the_leaders_sync(seed: u64) -> Result<(), String> {

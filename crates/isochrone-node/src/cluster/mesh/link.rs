@@ -73,6 +73,11 @@ impl Detector {
         self.state
     }
 
+    /// Has its present probation begun within this time?
+    pub(super) fn is_on_probation_since(&self, within: Duration) -> bool {
+        self.state == LinkState::Recovering && self.answering_for < within
+    }
+
     pub(super) fn link(&self, to: NodeId) -> Link {
         let round_trip = self.round_trips.get();
         let excess = round_trip.saturating_sub(self.usual.unwrap_or_default());

@@ -217,13 +217,16 @@ impl Mesh {
         topology.advance(pause);
         topology.measure((pause, lag), self.syncs.sample(pause), assumed);
         let Vitals { pace, sync, delay, .. } = *topology.vitals();
+        let has_unstable_links = topology.has_unstable_links();
         drop(topology);
         if pace.is_slow() {
             self.is_slow.notify_one();
         }
-        if pace != before && pace.is_slow() {
+        if pace != before && has_unstable_links {
+            tracing::warn!("all links of this node are unstable: others take its leaderships");
+        } else if pace != before && pace.is_slow() {
             tracing::warn!(
-                ?sync,
+                sync = sync.map(tracing::field::debug),
                 ?delay,
                 "this node is much slower than its peers: others take its leaderships"
             );

@@ -54,12 +54,19 @@ pub(super) struct Topology {
     peers: BTreeMap<NodeId, Peer>,
     timer_lag: Median,
     sync_age: Duration,
+    /// The time since no link of the cluster was trusted, if that has been seen.
+    since_outage: Option<Duration>,
     outlier: Outlier,
 }
 
 impl Topology {
     pub(super) fn new(node: NodeId, process: u64, region: String) -> Topology {
         Topology { region, own: Report { node, process, ..Report::default() }, ..Topology::default() }
+    }
+
+    /// Is this node slow because all its links fail again and again?
+    pub(super) fn has_unstable_links(&self) -> bool {
+        self.outlier.is_unsteady
     }
 
     pub(super) fn vitals(&mut self) -> &mut Vitals {
@@ -77,7 +84,10 @@ impl Topology {
         let reported = self.reports().filter(|report| report.vitals.pace == Pace::Delayed);
         let can_compare = self.own.links.iter().any(|link| link.state == LinkState::Up)
             && !bank::has("unsteady-peer-is-awaited");
-        let distrusted = self.peers.iter().filter(|(_, peer)| can_compare && peer.is_distrusted);
+        let distrusted = self.peers.iter().filter(|(_, peer)| {
+            let is_down = peer.detector.state() == LinkState::Down;
+            can_compare && peer.is_distrusted && (is_down || self.has_failed_alone(peer))
+        });
         reported.map(|report| report.node).chain(distrusted.map(|(node, _)| *node)).collect()
     }
 
@@ -118,6 +128,8 @@ impl Topology {
     /// This node has been awake for so long.
     pub(super) fn advance(&mut self, by: Duration) {
         self.own.uptime += by;
+        let is_outage = self.reports().count() > 1 && self.trusted_links().next().is_none();
+        self.since_outage = if is_outage { Some(Duration::ZERO) } else { self.since_outage.map(|t| t + by) };
         let lasting = |time: Duration, lasts: bool| if lasts { time + by } else { Duration::ZERO };
         for peer in self.peers.values_mut() {
             peer.detector.advance(by);
@@ -153,16 +165,34 @@ impl Topology {
         self.own.vitals = Vitals { sync, delay, pace: self.outlier.pace(), ..self.own.vitals };
     }
 
+    /// The links that one end reports as up, unless the other denies it. One report may be seconds older.
+    fn trusted_links(&self) -> impl Iterator<Item = [NodeId; 2]> {
+        let is_denied = |from: NodeId, to: NodeId| {
+            let report = if to == self.own.node { Some(&self.own) } else { self.peers.get(&to)?.report() };
+            Some(report?.link(from)?.state != LinkState::Up)
+        };
+        let all = self.reports().flat_map(|report| report.links.iter().map(|link| (report.node, link)));
+        all.filter(move |(from, link)| link.state == LinkState::Up && is_denied(*from, link.to) != Some(true))
+            .map(|(from, link)| [from, link.to])
+    }
+
+    /// Is the link to a peer on probation for a failure that not all links have had? The probations after an
+    /// outage end at different times, and the last ones show no worse link (HF4).
+    fn has_failed_alone(&self, peer: &Peer) -> bool {
+        let since_outage = self.since_outage.filter(|_| !bank::has("last-probation-is-blamed"));
+        peer.detector.is_on_probation_since(since_outage.unwrap_or(Duration::MAX))
+    }
+
     /// Are all links of this node on probation or down, although other nodes trust theirs? While all are
     /// down nothing new is known.
     fn is_unsteady(&self) -> bool {
-        let trusts = |report: &Report| {
-            report.links.iter().any(|link| link.state == LinkState::Up && link.to != self.own.node)
-        };
-        match self.own.links.iter().all(|link| link.state == LinkState::Down) {
-            true => self.outlier.is_unsteady,
-            false => !trusts(&self.own) && self.reports().any(trusts),
+        let states = || self.own.links.iter().map(|link| link.state);
+        if states().all(|state| state == LinkState::Down) {
+            return self.outlier.is_unsteady;
         }
+        states().all(|state| state != LinkState::Up)
+            && self.peers.values().any(|peer| self.has_failed_alone(peer))
+            && self.trusted_links().any(|ends| !ends.contains(&self.own.node))
     }
 
     /// What all links within the region have in common. Of a single link, either end may be at fault. A
