@@ -207,8 +207,8 @@ fn bar(left: u32, all: u32, took: Duration) -> String {
     const WIDTH: u64 = 20;
     let filled =
         "#".repeat((u64::from(all - left) * WIDTH).checked_div(u64::from(all)).unwrap_or(WIDTH) as usize);
-    let estimate =
-        took.checked_div(all - left).map(|each| format!(", about {} s", (each * left).as_secs() + 1));
+    let each = took.checked_div(all - left).filter(|_| left > 0);
+    let estimate = each.map(|each| format!(", about {} s", (each * left).as_secs() + 1));
     format!(
         "[{filled:.<20}] {left} shard{} left to move{}",
         if left == 1 { "" } else { "s" },
@@ -320,6 +320,7 @@ mod tests {
             bar(1, 4, Duration::from_secs(29)),
             "[###############.....] 1 shard left to move, about 10 s"
         );
+        assert_eq!(bar(0, 4, Duration::from_secs(40)), "[####################] 0 shards left to move");
     }
 
     #[test]
