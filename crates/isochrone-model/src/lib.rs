@@ -16,6 +16,7 @@
 //! * [`columns`] R45, likewise.
 //! * [`support`]: node leases that other nodes extend, likewise.
 //! * [`reclaims`]: locks that outlive their leader, likewise.
+//! * [`regrouping`] and [`stale_replicas`]: splits and merges, and a node that has missed them, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
 //! not modelled is listed in `docs/model.md`.
@@ -33,10 +34,12 @@ pub mod observation;
 pub mod quiet;
 pub mod reclaims;
 mod recovery;
+pub mod regrouping;
 pub mod rules;
 pub mod search;
 mod shard;
 mod shortest;
+pub mod stale_replicas;
 pub mod state;
 pub mod suite;
 pub mod support;
