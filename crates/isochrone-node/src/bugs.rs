@@ -32,6 +32,8 @@ isochrone_base::bugs! {
     "leaders-balance-beside-a-delayed-node" [SIM93]
         "leaders move for balance while each new one has to wait for a delayed gateway";
     "last-probation-is-blamed" [HF4] "after an outage of all links, the node that trusts them last is slow";
+    "old-reports-hide-an-outage" [HF4] "after an outage of all links, reports from before it make a node unsteady";
+    "outage-counts-as-delay" [HF4] "the probes that an outage of all links has held make a node slow";
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";

@@ -71,6 +71,38 @@ fn a_peer_behind_a_link_on_probation_is_delayed_only_beside_a_trusted_one() {
     assert_eq!(after(&[2, 3], 1), []);
 }
 
+/// The pace of node 1 of five, once these peers are the first to answer after an outage of all links.
+fn pace_after_an_outage(first: &[u32], round_trip: Duration) -> Pace {
+    let mut topology = Topology::new(NodeId(1), 1, String::new());
+    topology.set_peers(&(2..=5).map(|peer| (NodeId(peer), true)).collect());
+    let healthy = [(&[2, 3, 4, 5][..], MS, LinkState::Up); 5];
+    let outage = [(&[][..], MS, LinkState::Down); 8];
+    let rounds = healthy.into_iter().chain(outage).chain([(first, round_trip, LinkState::Recovering)]);
+    for (round, (peers, round_trip, state)) in (1..).zip(rounds) {
+        for node in peers.iter().copied().map(NodeId) {
+            let others = (1..=5).map(NodeId).filter(|to| *to != node);
+            let links = others.map(|to| Link { to, state, excess: round_trip, ..Link::default() }).collect();
+            let reports = vec![Report { node, round, links, ..Report::default() }];
+            topology.answered(node, round_trip, None);
+            topology.receive(node, Probe { region: String::new(), reports, is_jumbo: false });
+        }
+        topology.reroute();
+        topology.advance(ROUND);
+        topology.measure((ROUND, Duration::ZERO), None, None);
+    }
+    topology.vitals().pace
+}
+
+#[test]
+fn hf4_the_first_answers_after_an_outage_of_all_links_make_nobody_slow() {
+    isochrone_base::bank::assert_finds("old-reports-hide-an-outage", || {
+        assert_eq!(pace_after_an_outage(&[2], MS), Pace::Normal);
+    });
+    isochrone_base::bank::assert_finds("outage-counts-as-delay", || {
+        assert_eq!(pace_after_an_outage(&[2, 3], 600 * MS), Pace::Normal);
+    });
+}
+
 #[test]
 fn a_long_delay_of_all_links_is_proof_unless_the_peers_have_it_too() {
     let pace_at = |own_ms: u32, peers_ms: u32| {

@@ -19,6 +19,8 @@ const FRESH_FOR: Duration = Duration::from_secs(3);
 const DETOUR_PROVEN_AFTER: Duration = SILENCE_MAX.checked_div(2).expect("two is not zero");
 /// A detour is reported after this long. One pause or restart of a node causes only shorter ones.
 const DETOUR_REPORTED_AFTER: Duration = Duration::from_secs(8);
+/// For so long after an outage, a link's round trip may be that of the probes that the outage has held.
+const HELD_PROBES_COUNT_FOR: Duration = Duration::from_millis(1_500);
 
 #[derive(Default)]
 struct Peer {
@@ -128,7 +130,7 @@ impl Topology {
     /// This node has been awake for so long.
     pub(super) fn advance(&mut self, by: Duration) {
         self.own.uptime += by;
-        let is_outage = self.reports().count() > 1 && self.trusted_links().next().is_none();
+        let is_outage = self.witnesses().next().is_some() && self.trusted_links().next().is_none();
         self.since_outage = if is_outage { Some(Duration::ZERO) } else { self.since_outage.map(|t| t + by) };
         let lasting = |time: Duration, lasts: bool| if lasts { time + by } else { Duration::ZERO };
         for peer in self.peers.values_mut() {
@@ -165,13 +167,22 @@ impl Topology {
         self.own.vitals = Vitals { sync, delay, pace: self.outlier.pace(), ..self.own.vitals };
     }
 
+    /// The reports of the peers that answer. Those of the others may date from before an outage.
+    fn witnesses(&self) -> impl Iterator<Item = &Report> {
+        let answers = |peer: &&Peer| {
+            peer.detector.state() != LinkState::Down || bank::has("old-reports-hide-an-outage")
+        };
+        self.peers.values().filter(answers).filter_map(Peer::report)
+    }
+
     /// The links that one end reports as up, unless the other denies it. One report may be seconds older.
     fn trusted_links(&self) -> impl Iterator<Item = [NodeId; 2]> {
         let is_denied = |from: NodeId, to: NodeId| {
             let report = if to == self.own.node { Some(&self.own) } else { self.peers.get(&to)?.report() };
             Some(report?.link(from)?.state != LinkState::Up)
         };
-        let all = self.reports().flat_map(|report| report.links.iter().map(|link| (report.node, link)));
+        let reports = [&self.own].into_iter().chain(self.witnesses());
+        let all = reports.flat_map(|report| report.links.iter().map(|link| (report.node, link)));
         all.filter(move |(from, link)| link.state == LinkState::Up && is_denied(*from, link.to) != Some(true))
             .map(|(from, link)| [from, link.to])
     }
@@ -198,7 +209,9 @@ impl Topology {
     /// What all links within the region have in common. Of a single link, either end may be at fault. A
     /// delay in one direction only is the queue of a busy interface.
     fn delay_of_links(&self) -> Duration {
-        let near = self.peers.iter().filter(|(_, peer)| peer.is_near);
+        let is_outage = self.since_outage == Some(Duration::ZERO) && !bank::has("outage-counts-as-delay");
+        let has_held = |peer: &Peer| is_outage && peer.detector.is_on_probation_since(HELD_PROBES_COUNT_FOR);
+        let near = self.peers.iter().filter(|(_, peer)| peer.is_near && !has_held(peer));
         let excess = |(node, peer): (&NodeId, &Peer)| {
             let (out, back) = (peer.detector.link(*node), peer.report()?.link(self.own.node)?);
             (out.state != LinkState::Down).then_some(out.excess.min(back.excess))
