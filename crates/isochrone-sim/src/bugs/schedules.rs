@@ -38,7 +38,6 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("slow-node-is-ready", half_failures::delayed_node),
     ("slow-node-keeps-its-leaders", half_failures::delayed_node),
     ("delayed-node-is-observed", half_failures::delayed_node),
-    ("unsteady-peer-is-awaited", half_failures::links_work_for_moments),
     ("leaders-balance-beside-a-delayed-node", half_failures::no_balancing_beside_a_delayed_node),
     ("last-probation-is-blamed", half_failures::outage_of_all_links),
     ("delayed-owner-stays", half_failures::delayed_node),

@@ -268,13 +268,6 @@ pub fn delayed_node(seed: u64) -> Result<(), String> {
     stage.endure(Lasting::Links(both_ways(&[(a, b), (a, c)], LinkFault::Delays(80 * MS))))
 }
 
-/// All links of one node work for so short a time, and so seldom, that its reports expire in between.
-pub fn links_work_for_moments(seed: u64) -> Result<(), String> {
-    let (mut stage, [a, b, c]) = open(seed)?;
-    let links = both_ways(&[(a, c), (b, c)], LinkFault::LosesAll);
-    stage.endure(Lasting::Flapping(links, 4_150 * MS, 350 * MS))
-}
-
 /// One of the two quick nodes comes to lead all shards, while the third is delayed.
 pub fn no_balancing_beside_a_delayed_node(seed: u64) -> Result<(), String> {
     let (mut stage, [busy, idle, delayed]) = open(seed)?;

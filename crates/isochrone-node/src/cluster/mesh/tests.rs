@@ -56,19 +56,21 @@ fn stalls_count_in_any_order_of_their_answers_and_a_lasting_rise_only_once() {
 
 #[test]
 fn a_peer_behind_a_link_on_probation_is_delayed_only_beside_a_trusted_one() {
-    let (peers, mut topology) = ([2, 3].map(NodeId), Topology::new(NodeId(1), 1, String::new()));
-    topology.set_peers(&peers.map(|peer| (peer, true)).into());
-    let mut after = |failed: &[u32], rounds| {
-        failed.iter().for_each(|peer| _ = topology.stream_ended(NodeId(*peer)));
-        for _ in 0..rounds {
-            topology.advance(ROUND);
-            peers.iter().for_each(|peer| _ = topology.answered(*peer, MS, None));
-            topology.reroute();
-        }
-        Vec::from_iter(topology.delayed_nodes().iter().map(|node| node.0))
-    };
-    assert_eq!([after(&[], 1), after(&[3], 20), after(&[], 10)], [vec![], vec![3], vec![]]);
-    assert_eq!(after(&[2, 3], 1), []);
+    isochrone_base::bank::assert_finds("unsteady-peer-is-awaited", || {
+        let (peers, mut topology) = ([2, 3].map(NodeId), Topology::new(NodeId(1), 1, String::new()));
+        topology.set_peers(&peers.map(|peer| (peer, true)).into());
+        let mut after = |failed: &[u32], rounds| {
+            failed.iter().for_each(|peer| _ = topology.stream_ended(NodeId(*peer)));
+            for _ in 0..rounds {
+                topology.advance(ROUND);
+                peers.iter().for_each(|peer| _ = topology.answered(*peer, MS, None));
+                topology.reroute();
+            }
+            Vec::from_iter(topology.delayed_nodes().iter().map(|node| node.0))
+        };
+        assert_eq!([after(&[], 1), after(&[3], 20), after(&[], 10)], [vec![], vec![3], vec![]]);
+        assert_eq!(after(&[2, 3], 1), []);
+    });
 }
 
 /// The pace of node 1 of five, once these peers are the first to answer after an outage of all links.
