@@ -24,6 +24,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("copy-admitted-at-a-cut", half_failures::copy_of_a_relayed_node),
     ("split-vote-waits", half_failures::split_vote),
     ("transfer-ordered-once", half_failures::transfer_behind_a_change),
+    ("leaving-replica-is-awaited", half_failures::read_at_a_replica_that_has_left),
     ("slow-node-succeeds-a-leader", half_failures::leader_leaves_a_slow_node),
     ("long-stops-need-more-evidence", half_failures::long_stops),
     ("answers-not-stored", half_failures::lost_answers),
