@@ -31,7 +31,6 @@ isochrone_base::bugs! {
     "unsteady-peer-is-awaited" [SIM91] "snapshots wait for a node whose links work only for moments";
     "leaders-balance-beside-a-delayed-node" [SIM93]
         "leaders move for balance while each new one has to wait for a delayed gateway";
-    "leaving-replica-is-awaited" [SIM91] "a read of a key waits for a replica that has left its group";
     "last-probation-is-blamed" [HF4] "after an outage of all links, the node that trusts them last is slow";
     "old-reports-hide-an-outage" [HF4] "after an outage of all links, reports from before it make a node unsteady";
     "outage-counts-as-delay" [HF4] "the probes that an outage of all links has held make a node slow";

@@ -82,5 +82,6 @@ isochrone_base::bugs! {
     "bulk-ignores-compaction" [TH10] "bulk writes are applied while compaction is behind";
     "resolution-ignores-compaction" [TH10] "staged rows are resolved while compaction is behind";
     "entry-number-not-checked" [SEQ1] "an entry of a sequence is applied whatever its number is";
+    "leaving-replica-is-awaited" [SIM91] "a read of a key waits for a replica that has left its group";
     "snapshot-without-unversioned-rows" [ET1 ET2 SIM14] "a snapshot leaves out the rows of sequences";
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, RwLock, Weak};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, KeyRange, LogIndex, ShardId, bank, keyspace};
+use isochrone_base::{Bytes, Key, KeyRange, LogIndex, Members, ShardId, bank, keyspace};
 use isochrone_kv::sequence::{Append, Rows, Scan, Wakeups, head_of};
 use isochrone_storage::mvcc::Space;
 use isochrone_storage::{Snapshot, WriteBatch};
@@ -24,7 +24,7 @@ use crate::replica::command::{Change, Command, LoggedPiece, SEQUENCED, VERSION_P
 use crate::replica::outcome::Outcome;
 use crate::replica::record::Replicated;
 use crate::service::LocalShards;
-use crate::shard::{Effect, Shard};
+use crate::shard::{Effect, Inner, Shard};
 use crate::shards::Shards;
 use crate::waiting::{APPLIED, Obstacle};
 
@@ -162,9 +162,22 @@ impl Shard {
         let value = batch.get(&key).map_or_else(|| self.engine.get(&key), Ok).map_err(|e| e.to_string())?;
         head_of(value.as_deref()).map_err(|e| e.to_string())
     }
-}
 
-impl Shard {
+    /// Is this replica leaving its group? Its log ends without notice, so no reader may wait for it.
+    fn is_leaving(&self, g: &Inner) -> bool {
+        let Members { voters, learners, .. } = &g.repl.members;
+        let (is_alone, leads) = (voters.is_empty(), g.term != 0);
+        let stays = is_alone || voters.contains(&self.node) || learners.contains(&self.node);
+        !stays && !leads && !bank::has("leaving-replica-is-awaited")
+    }
+
+    /// Lets the readers of a leaving replica turn to the leader.
+    pub(crate) fn signal_if_leaving(&self, g: &Inner) {
+        if self.is_leaving(g) {
+            self.config.activity.signals.raise_all_in(&g.repl.range);
+        }
+    }
+
     /// The sequences in a range, with about their bytes. It reads one row of each.
     pub(crate) fn sequence_sizes(
         &self,
@@ -214,14 +227,15 @@ impl Rows for SequenceRows {
 }
 
 impl Shards {
-    /// The rows of a sequence, as the replica here has applied them.
+    /// See [`isochrone_kv::sequence::Sequences::rows`].
     pub fn rows(&self, sequence: &[u8]) -> Option<Arc<dyn Rows>> {
         let shard = self.of_key(sequence)?;
         let snapshot = self.engine.snapshot();
         // Looked at afterwards: a replica is retired before its rows are cleared.
         let g = shard.lock();
         let is_whole = !g.retired && g.stopped.is_none() && g.repl.range.contains(sequence);
-        is_whole.then(|| Arc::new(SequenceRows { sequence: sequence.to_vec(), snapshot }) as Arc<dyn Rows>)
+        (is_whole && !shard.is_leaving(&g))
+            .then(|| Arc::new(SequenceRows { sequence: sequence.to_vec(), snapshot }) as Arc<dyn Rows>)
     }
 
     /// See [`isochrone_kv::sequence::Sequences::signal`].

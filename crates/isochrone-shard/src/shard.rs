@@ -509,6 +509,7 @@ impl Shard {
         self.config.activity.leading.fetch_sub(1, Ordering::Relaxed);
         g.term = 0;
         g.left = true;
+        self.signal_if_leaving(&g);
     }
 
     /// C7: reads may be served until this moment of the monotonic clock. A lease of another term is none.
@@ -583,6 +584,7 @@ impl Shard {
     pub(crate) fn retire(&self) {
         self.follow(None);
         self.lock().retired = true;
+        self.config.activity.signals.raise_all_in(&self.range());
         self.config.activity.forget(self.id);
         // Whoever is writing for it is done when this returns.
         drop(self.applying.lock().expect("nothing panics while entries are applied"));
@@ -596,6 +598,7 @@ impl Shard {
             g.stopped = Some(reason.to_string());
         }
         g.waiters.clear();
+        self.config.activity.signals.raise_all_in(&g.repl.range);
         self.config.activity.changed.notify();
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, NodeId, bank, version};
+use isochrone_base::{Bytes, Key, NodeId, version};
 use isochrone_kv::sequence::{Append, Handler, Rows, Sequences, Wakeups};
 use isochrone_kv::{BoxFuture, Error};
 use isochrone_net::{CallError, Lane};
@@ -28,14 +28,6 @@ const HOPS_MAX: usize = 4;
 pub(super) type Sequencers = RwLock<BTreeMap<Key, Weak<dyn Handler>>>;
 
 impl Cluster {
-    /// Is the replica here leaving its group? Its log ends without notice, so no reader may wait for it.
-    fn is_leaving(&self, sequence: &[u8]) -> bool {
-        let Some(shard) = self.local.shards().of_key(sequence) else { return false };
-        let (members, me) = (shard.meta().members, self.identity.node);
-        let stays = members.voters.contains(&me) || members.learners.contains(&me);
-        !stays && !shard.leads() && !bank::has("leaving-replica-is-awaited")
-    }
-
     async fn answer_here(&self, sequence: &[u8], call: Bytes) -> Option<Bytes> {
         let handler =
             read(&self.sequencers).iter().find(|(prefix, _)| sequence.starts_with(prefix))?.1.upgrade();
@@ -94,7 +86,7 @@ impl Cluster {
 
 impl Sequences for Cluster {
     fn rows(&self, sequence: &[u8]) -> Option<Arc<dyn Rows>> {
-        self.local.shards().rows(sequence).filter(|_| !self.is_leaving(sequence))
+        self.local.shards().rows(sequence)
     }
 
     fn signal(&self, sequence: &[u8]) -> Arc<Notify> {

@@ -189,6 +189,7 @@ impl Shard {
         (g.repl.applied, g.repl.applied_term) = (index, term);
         g.repl.members.clone_from(members);
         g.repl.members_changed();
+        self.signal_if_leaving(&g);
         g.repl.put_shard(batch);
         g.repl.put_applied(batch);
         let effect = Effect::plain(index, term, g.repl.closed);

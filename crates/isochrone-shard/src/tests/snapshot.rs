@@ -468,6 +468,20 @@ fn a_replica_that_is_replaced_answers_and_writes_nothing() {
 }
 
 #[test]
+fn readers_of_a_sequence_hear_that_its_replica_is_gone() {
+    let ends: [fn(&Shards); 2] =
+        [|shards| shards.remove(LEFT).unwrap(), |shards| shards.get(LEFT).unwrap().stop("a test")];
+    for end in ends {
+        let w = World::new();
+        let signal = w.shards.signal(b"a");
+        let changed = std::pin::pin!(signal.notified());
+        assert!(w.shards.rows(b"a").is_some());
+        end(&w.shards);
+        assert!(changed.enable() && w.shards.rows(b"a").is_none());
+    }
+}
+
+#[test]
 fn an_installed_replica_can_lead() {
     let mut w = World::new();
     w.put(1, "a", "x");
