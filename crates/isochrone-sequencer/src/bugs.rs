@@ -9,5 +9,6 @@ isochrone_base::bugs! {
     "unanswered-batch-renumbered" [ET1 ET2]
         "a gateway sends a batch without an answer again under a new number";
     "answers-not-stored" [SIM90] "a write times out because its first answer was lost";
+    "lagging-replica-is-awaited" [SIM91] "each linearizable read waits for a replica that stays behind";
     "read-before-its-head" [ET1] "a follower reads before it has applied what the leader confirmed";
 }

@@ -16,7 +16,7 @@ use crate::sequence::Sequence;
 /// Readers that wait at a gateway; one more is refused.
 const WAITING_MAX: usize = 65_536;
 /// How long a replica may take to reach a head. One that takes longer is cut off, or far behind.
-pub(crate) const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
+const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
 /// Longest wait for one confirmation. Another node may lead by then.
 const CONFIRM_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -33,6 +33,14 @@ pub enum Consistency {
 
 /// The rows here; `None`: the leader has to be asked.
 type Found = Option<Arc<dyn Rows>>;
+
+/// The local replica lags. Readers wait for it again once a round finds that it has `head` before `deadline`.
+/// A later round sets both anew, so rare reads go to the leader until one finds the replica level.
+#[derive(Default)]
+struct Lag {
+    head: u64,
+    deadline: Duration,
+}
 
 #[derive(Default)]
 pub(crate) struct Reads {
@@ -111,8 +119,24 @@ impl Sequence {
         }
     }
 
+    /// Returns the local rows once they reach the confirmed head. After a timeout, later rounds do not wait
+    /// until the replica has caught up.
+    async fn confirmed_rows(&self, confirmed: u64, lag: &mut Option<Lag>) -> Found {
+        if let Some(lag) = lag.as_mut().filter(|_| !bank::has("lagging-replica-is-awaited")) {
+            if lag.deadline < self.now() {
+                *lag = Lag { head: confirmed, deadline: self.now() + CATCH_UP_WAIT };
+            }
+            if head(&*self.rows_here()?).ok()? < lag.head {
+                return None;
+            }
+        }
+        let rows = self.rows_from(if bank::has("read-before-its-head") { 0 } else { confirmed }).await;
+        *lag = rows.is_none().then(Lag::default);
+        rows
+    }
+
     pub(crate) async fn confirm_reads(&self) {
-        let mut round = Vec::new();
+        let (mut round, mut lag) = (Vec::new(), None);
         loop {
             // Readers that a failed round leaves go with the next one.
             round.retain(|reader: &oneshot::Sender<Found>| !reader.is_closed());
@@ -125,7 +149,7 @@ impl Sequence {
                     self.attempt(Call::Confirm.encode(), CONFIRM_WAIT_MAX).await
             {
                 self.note_head(head);
-                let rows = self.rows_from(if bank::has("read-before-its-head") { 0 } else { head }).await;
+                let rows = self.confirmed_rows(head, &mut lag).await;
                 round.drain(..).for_each(|reader| drop(reader.send(rows.clone())));
             }
         }

@@ -127,6 +127,10 @@ impl Sequence {
         (self.leader() == Some(self.store.node())).then(|| self.rows_here()).flatten()
     }
 
+    pub(crate) fn now(&self) -> Duration {
+        Duration::from_nanos(self.env.clock.monotonic_ns())
+    }
+
     pub(crate) fn note_head(&self, head: u64) {
         self.seen.fetch_max(head, Ordering::AcqRel);
     }

@@ -204,9 +204,3 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 }
-
-impl Sequence {
-    fn now(&self) -> Duration {
-        Duration::from_nanos(self.env.clock.monotonic_ns())
-    }
-}

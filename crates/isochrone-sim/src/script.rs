@@ -29,6 +29,7 @@ mod filter;
 pub mod half_failures;
 pub mod index_reads;
 pub mod jobs;
+pub mod lagging;
 pub mod leases;
 pub mod lost_writes;
 pub mod notices;

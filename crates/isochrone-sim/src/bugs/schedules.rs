@@ -5,8 +5,8 @@ use isochrone_base::version::NEWEST;
 
 use crate::script::{
     appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
-    index_reads, jobs, leases, lost_writes, notices, past, queues, races, reclaims, sequences, sessions,
-    slots, topics, upgrades, write_skew,
+    index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races, reclaims, sequences,
+    sessions, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -24,7 +24,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("copy-admitted-at-a-cut", half_failures::copy_of_a_relayed_node),
     ("split-vote-waits", half_failures::split_vote),
     ("transfer-ordered-once", half_failures::transfer_behind_a_change),
-    ("leaving-replica-is-awaited", half_failures::read_at_a_replica_that_has_left),
+    ("leaving-replica-is-awaited", lagging::leaving_replica),
+    ("lagging-replica-is-awaited", lagging::lagging_replica),
     ("slow-node-succeeds-a-leader", half_failures::leader_leaves_a_slow_node),
     ("long-stops-need-more-evidence", half_failures::long_stops),
     ("answers-not-stored", half_failures::lost_answers),

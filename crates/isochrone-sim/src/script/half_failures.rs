@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use isochrone_base::codec::Reader;
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, keyspace};
+use isochrone_base::{KeyRange, NodeId, ShardId, Timestamp, keyspace};
 use isochrone_consensus::RaftMessageType;
-use isochrone_etcd::Grants;
-use isochrone_etcd::messages::{PutRequest, RangeRequest};
 use isochrone_gateway::sequences::owner_key;
 use isochrone_kv::{KvStore, TxnOptions};
 use isochrone_net::{Hello, Service};
@@ -30,7 +28,7 @@ use crate::time::sleep;
 use crate::workload::sql::{Client, insist};
 use crate::workload::{canaries, topics};
 use crate::world::Found;
-use crate::{CLUSTER, LOOK_EVERY_MS, Options, checks};
+use crate::{CLUSTER, LOOK_EVERY_MS, Options};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -97,35 +95,6 @@ impl Stage {
             Ok::<_, datadir::Error>(admission.accept(&peer))
         })?;
         answer.map_err(|e| e.to_string())
-    }
-
-    /// Begins to move a key's shard to these voters.
-    fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<(), String> {
-        let shard = self.shard_of(key)?;
-        self.insist(NodeId(4), move |node| {
-            let voters = voters.clone();
-            async move { node.cluster.relocate(shard, voters).await }
-        })
-    }
-
-    /// Returns as soon as the witness knows that the move is complete.
-    fn move_to(&mut self, key: &Key, voters: [NodeId; 3], witness: NodeId) -> Result<(), String> {
-        self.relocate(key, voters.to_vec())?;
-        self.until(30 * SECOND, "the shard has moved", |stage| {
-            let shard = stage.node(witness).and_then(|node| node.local.shards().of_key(key));
-            shard.is_some_and(|shard| shard.meta().members == voters.to_vec().into())
-        })
-    }
-
-    fn settle_on(&mut self, key: &Key, voters: [NodeId; 3], leader: NodeId) -> Result<(), String> {
-        self.move_to(key, voters, leader)?;
-        self.place(&[(key.clone(), leader)])
-    }
-
-    fn is_balanced(&self) -> bool {
-        let counts = Vec::from_iter(self.nodes().iter().map(|node| node.local.shards().counts().1));
-        counts.iter().all(|most| counts.iter().all(|least| *most <= least + 1))
-            && checks::level(&self.nodes())
     }
 
     /// The stored owner of the newest sequence that has one.
@@ -404,41 +373,6 @@ pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
     stage.relocate(&key, vec![a, b, new])?;
     stage.until(10 * SECOND, "another leads", |stage| stage.leads(a, &key) || stage.leads(b, &key))?;
     stage.leads_nothing(slow)
-}
-
-/// Writes one of etcd's keys, and returns the time of reading it back.
-fn time_of_a_key(stage: &mut Stage, node: NodeId) -> Result<Duration, String> {
-    let gateway = stage.fleet.life(node).ok_or("a node is down")?.gateway()?;
-    let (world, value) = (stage.world.clone(), format!("{:?}", stage.now()).into());
-    stage.play(node, "a key", |_| async move {
-        let (keys, key, root) = (&gateway.keys, Bytes::from_static(b"key"), Grants::ROOT);
-        let put = PutRequest { key: key.clone(), value, ..PutRequest::default() };
-        keys.put(put, &root).await.map_err(|e| e.to_string())?;
-        let began_us = world.now_us();
-        keys.range(RangeRequest { key, ..RangeRequest::default() }, &root)
-            .await
-            .map_err(|e| e.to_string())?;
-        Ok(Duration::from_micros(world.now_us() - began_us))
-    })?
-}
-
-/// The shard of etcd's keys has just left a node, whose replica is removed within a second.
-pub fn read_at_a_replica_that_has_left(seed: u64) -> Result<(), String> {
-    let mut stage = Stage::open_with(Options { nodes: 4, ..Options::quiet(seed) }, false, &[0; 4])?;
-    let ([leader, other, c, d], key) = ([1, 2, 3, 4].map(NodeId), keyspace::ETCD.to_vec());
-    time_of_a_key(&mut stage, leader)?;
-    stage.until(30 * SECOND, "the replicas are balanced", Stage::is_balanced)?;
-    stage.settle_on(&key, [leader, other, c], leader)?;
-    // Now and then the removal comes before the read.
-    for (old, new) in [(c, d), (d, c)] {
-        stage.move_to(&key, [leader, other, new], leader)?;
-        let time = time_of_a_key(&mut stage, old)?;
-        if time > 100 * MS {
-            return Err(format!("SIM91: a read at node {old}, which has left the shard, takes {time:?}"));
-        }
-        stage.wait(2 * SECOND)?;
-    }
-    Ok(())
 }
 
 /// A node with a slow disk leads two shards. The transfer of one hangs, and it is then given the other.

@@ -16,7 +16,7 @@ use isochrone_placement::{Memory, Plan, Survey, Target, plan};
 use super::{Stage, account_key, bytes, ledger_key, may_retry, number};
 use crate::net::region;
 use crate::time::sleep;
-use crate::{Fault, Options};
+use crate::{Fault, Options, checks};
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -50,6 +50,35 @@ impl Stage {
         self.insist(FIRST, move |node| async move {
             node.cluster.configure(Target::Cluster, &[(name.into(), Some(value.into()))]).await
         })
+    }
+
+    /// Begins to move a key's shard to these voters.
+    pub(super) fn relocate(&mut self, key: &Key, voters: Vec<NodeId>) -> Result<(), String> {
+        let shard = self.shard_of(key)?;
+        self.insist(NodeId(4), move |node| {
+            let voters = voters.clone();
+            async move { node.cluster.relocate(shard, voters).await }
+        })
+    }
+
+    /// Returns as soon as the witness knows that the move is complete.
+    pub(super) fn move_to(&mut self, key: &Key, voters: [NodeId; 3], witness: NodeId) -> Result<(), String> {
+        self.relocate(key, voters.to_vec())?;
+        self.until(30 * SECOND, "the shard has moved", |stage| {
+            let shard = stage.node(witness).and_then(|node| node.local.shards().of_key(key));
+            shard.is_some_and(|shard| shard.meta().members == voters.to_vec().into())
+        })
+    }
+
+    pub(super) fn settle_on(&mut self, key: &Key, voters: [NodeId; 3], leader: NodeId) -> Result<(), String> {
+        self.move_to(key, voters, leader)?;
+        self.place(&[(key.clone(), leader)])
+    }
+
+    pub(super) fn is_balanced(&self) -> bool {
+        let counts = Vec::from_iter(self.nodes().iter().map(|node| node.local.shards().counts().1));
+        counts.iter().all(|most| counts.iter().all(|least| *most <= least + 1))
+            && checks::level(&self.nodes())
     }
 
     fn survey(&mut self) -> Result<Survey, String> {
