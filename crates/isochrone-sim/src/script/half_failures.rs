@@ -172,11 +172,16 @@ pub fn cut_off(seed: u64) -> Result<(), String> {
 
 /// A leader's packets arrive, and it gets no answers.
 pub fn unanswered_leader(seed: u64) -> Result<(), String> {
-    let (mut stage, [a, b, c]) = open(seed)?;
-    stage.world.net.set_link_faults([b, c].map(|from| ((from, a), LinkFault::LosesAll)).into());
-    let shards = [a, b, c].map(|node| stage.led_by(node)).iter().sum::<usize>();
-    let elected = stage.until(2_500 * MS, "others lead", |stage| stage.led_by(b) + stage.led_by(c) >= shards);
-    elected.map_err(|why| format!("SIM90: {why}"))
+    // Now and then the leader steps down by itself early enough, so three clusters are tried.
+    for cluster in 0..3 {
+        let (mut stage, [a, b, c]) = open(seed ^ (cluster << 32))?;
+        stage.world.net.set_link_faults([b, c].map(|from| ((from, a), LinkFault::LosesAll)).into());
+        let shards = [a, b, c].map(|node| stage.led_by(node)).iter().sum::<usize>();
+        let elected =
+            stage.until(2_500 * MS, "others lead", |stage| stage.led_by(b) + stage.led_by(c) >= shards);
+        elected.map_err(|why| format!("SIM90: {why}"))?;
+    }
+    Ok(())
 }
 
 /// A leader with the longest log steps down just before it reaches its only follower again.
