@@ -111,7 +111,8 @@ pub trait Sequences: Send + Sync {
     /// What the replica on this node has applied. `None`: there is none, or it is leaving its group. Holding
     /// the rows keeps what is overwritten in memory and on disk, so they are for seconds.
     fn rows(&self, sequence: &[u8]) -> Option<Arc<dyn Rows>>;
-    /// Notifies its waiters when the rows here have changed, and when this node begins to serve the shard.
+    /// Notifies its waiters when the rows here have changed or are gone, and when this node begins to serve
+    /// the shard.
     fn signal(&self, sequence: &[u8]) -> Arc<Notify>;
     /// See [`Wakeups`].
     fn wakeups(&self) -> Arc<Wakeups>;
