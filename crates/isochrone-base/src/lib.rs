@@ -30,6 +30,7 @@ pub mod memory;
 pub mod memory_usage;
 pub mod ordered;
 pub mod range;
+mod range_set;
 pub mod sync;
 pub mod task;
 pub mod timestamp;
@@ -43,6 +44,7 @@ pub use event::Event;
 pub use ids::{INIT_INDEX, INIT_TERM, LogIndex, NodeId, PieceNo, ShardId, Term, TxnId};
 pub use members::Members;
 pub use range::KeyRange;
+pub use range_set::RangeSet;
 pub use timestamp::Timestamp;
 pub use version::ClusterVersion;
 

@@ -105,6 +105,8 @@ pub const LOCK_RECLAIMS: u32 = 4;
 pub const LEASE_SUPPORT: u32 = 4;
 /// A sequencer stores the answers to recent batches, for a gateway that repeats one.
 pub const STORED_ANSWERS: u32 = 4;
+/// A shard owns a set of ranges, and nodes report which keys commit together.
+pub const RANGE_SETS: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";
