@@ -97,10 +97,14 @@ pub const UNDO_RECORDS: u32 = 4;
 pub const DURABLE_CLEANUP: u32 = 4;
 /// The files of a backup name their cluster version.
 pub const BACKUP_VERSIONS: u32 = 4;
+/// A snapshot need not ask every node for its clock.
+pub const CLOCK_BOUNDS: u32 = 4;
 /// Nodes probe their links, share what they find, and relay messages for each other.
 pub const RELAYS: u32 = 4;
 /// A new leader asks the gateways for the locks that their transactions hold.
 pub const LOCK_RECLAIMS: u32 = 4;
+/// Advisory locks are granted from memory.
+pub const ADVISORY_MANAGERS: u32 = 4;
 /// A majority of the nodes can extend a node's lease while the meta range does not answer.
 pub const LEASE_SUPPORT: u32 = 4;
 /// A sequencer stores the answers to recent batches, for a gateway that repeats one.
