@@ -135,4 +135,6 @@ pub trait KvStore: Send + Sync {
     ) -> BoxFuture<'_, Result<Bytes, Error>>;
     /// Sets the handler for `tell_gateways` of other nodes. Call it once, before anything is served.
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
+    /// Moves the clock up to that of another gateway. `Err`: that one is too far ahead.
+    fn update_clock(&self, theirs: Timestamp) -> Result<(), Error>;
 }

@@ -465,6 +465,13 @@ impl NodeServices for Services {
         Box::pin(self.cluster.liveness.ask(node, message, wait_max))
     }
 
+    fn update_clock(&self, theirs: Timestamp) -> Result<(), Error> {
+        if !self.cluster.clock.is_set() {
+            return Err(Error::Unavailable("this node's clock was not compared with the others yet".into()));
+        }
+        crate::cluster::hear_clock(&self.cluster.clock, theirs).map_err(Error::Unavailable)
+    }
+
     fn set_gateway(&self, gateway: Arc<dyn Gateway>) {
         self.cluster.liveness.set_gateway(gateway);
     }

@@ -88,6 +88,10 @@ pub trait NodeServices: Send + Sync {
     fn tell_gateways<'a>(&'a self, message: Bytes, wait_max: Duration) -> BoxFuture<'a, Result<Told, Error>>;
     /// See [`KvStore::gateways`].
     fn gateways(&self) -> BoxFuture<'_, Result<Vec<NodeId>, Error>>;
+    /// See [`KvStore::update_clock`]. The default is for nodes that share one clock.
+    fn update_clock(&self, _theirs: Timestamp) -> Result<(), Error> {
+        Ok(())
+    }
     /// See [`KvStore::ask_gateway`].
     fn ask_gateway(
         &self,
@@ -190,6 +194,10 @@ impl KvStore for Store {
 
     fn now(&self) -> Timestamp {
         self.coordinator.clock.now()
+    }
+
+    fn update_clock(&self, theirs: Timestamp) -> Result<(), Error> {
+        self.services.update_clock(theirs)
     }
 
     fn has_log(&self) -> bool {
