@@ -136,6 +136,8 @@ impl Session {
     }
 
     fn fail_with(&mut self, e: Error) -> Error {
+        // ADL3: the loss of its advisory locks also cancels a statement that is still being prepared.
+        let e = self.ctx.claims.check().err().unwrap_or(e);
         if e.sqlstate == SqlState::INSUFFICIENT_PRIVILEGE {
             self.reporter.audit_failure(&self.settings, &e);
         }
