@@ -1,24 +1,22 @@
 //! Advisory locks: locks on numbers that mean something to clients only, over all gateways.
 //!
-//!     key `a` class number [database]     holders and waiters: node, epoch of its lease, session, modes
-//!
-//! A lock is a row in the system keys, read and written in transactions of its own, so that its safety is the
-//! commit protocol's. A session's claims are counted in its gateway's memory ([`Claims`]); the row says which
-//! sessions hold it and how, not how often.
+//! A lock is a *row* of holders and waiters: node, epoch of its lease, session, modes. Two gateways, the
+//! *managers*, keep all rows in memory (`managers`, `table`), and a stored record names them (`generations`).
+//! A session's claims are counted at its own gateway ([`Claims`]); the row says which sessions hold the lock
+//! and how, not how often.
 //!
 //!     session at node 1                          the row of lock 7                       session at node 2
-//!       pg_advisory_lock(7) ── txn: put ────▶ (1, epoch 4, session s: exclusive)
-//!                                             (2, epoch 9, session t waits) ◀── txn ── pg_advisory_lock(7)
-//!       pg_advisory_unlock(7) ── txn: put ──▶ (2, epoch 9, session t waits)
+//!       pg_advisory_lock(7) ────────────────▶ (1, epoch 4, session s: exclusive)
+//!                                             (2, epoch 9, session t waits) ◀───────── pg_advisory_lock(7)
+//!       pg_advisory_unlock(7) ──────────────▶ (2, epoch 9, session t waits)
 //!                             ── wakes t ────────────────────────────────────────────▶ looks again
 //!                                             (2, epoch 9, session t: exclusive) ◀──── has it
 //!
 //! Invariants
-//!   ADL1  Two sessions whose modes exclude each other are never in a row together, but for one whose holder
-//!         is certainly over: its node's lease of that epoch has ended for good (LV1: read at T above its
-//!         end, or with another epoch), or it is a session of this very gateway that this gateway does not
-//!         have.
-//!   ADL2  A claim commits at or below the end of the lease of the epoch that it names.
+//!   ADL1  No session gets a lock that another holds in a mode that excludes its own, unless that holder is
+//!         certainly over: its node's lease of that epoch has ended for good (LV1: read at T above its end,
+//!         or with another epoch), or it was of an earlier process of a single node.
+//!   ADL2  A gateway accepts a grant only under the lease of the epoch that it names.
 //!   ADL3  A gateway whose lease was lost ends the claims of all its sessions before it gets another lease; a
 //!         session whose claims were ended that way does nothing any more: every statement of it fails with
 //!         57P01, COMMIT included.
@@ -31,59 +29,70 @@
 //!
 //! What is promised. Whatever a session commits while it holds an exclusive lock comes, in the order of
 //! commit timestamps, before everything that the next holder reads or commits: the session's transactions
-//! commit at or below the end of an unbroken row of leases (GW3), the next holder's claim commits above that
-//! end (ADL1), and its statements run above its claim. So *inside* the database the lock is a fence even
+//! commit at or below the end of an unbroken row of leases (GW3), the next holder's clock is above that end
+//! or above the release (ADL9), and so are its statements. So *inside* the database the lock is a fence even
 //! against a holder that was cut off and does not know it yet. *Outside*, nobody can promise that: a client
 //! whose node lost contact may go on for as long as it does not ask the database; when it asks, it hears
 //! 57P01.
 //!
-//! Failure: without a quorum for the system keys a claim fails or waits (57P03), and is not given back
-//! meanwhile. A wait ends with 55P03 at `lock_timeout` or [`WAIT_MAX`], and with 40P01 in a deadlock
-//! ([`crate::waits`]). Before cluster version 3 the row has no waiters, so they are not ordered.
+//! Failure: while managers can neither be reached nor replaced, a claim waits and then fails (57P03), and
+//! none is given back. A wait ends with 55P03 at `lock_timeout` or [`WAIT_MAX`], and with 40P01 in a deadlock
+//! ([`crate::waits`]). Before cluster version 4 the rows are stored (`upgrade`). Before version 3 they have
+//! no waiters, so those are not ordered.
 
+mod generations;
+mod managers;
+mod messages;
 mod row;
+mod table;
+mod upgrade;
 mod waiters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Key, NodeId, Timestamp, keyspace};
+use isochrone_base::sync::lock;
+use isochrone_base::{Timestamp, bank};
 use isochrone_catalog::relation::AdvisoryLocks;
-use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::waiting::{AdvisoryCall, Mode};
 use isochrone_env::Env;
-use isochrone_kv::{self as kv, BoxFuture, KvStore, TxnOptions};
+use isochrone_kv::{self as kv, BoxFuture, KvStore};
 use isochrone_sched::Activity;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use self::row::{Holder, encode, obstacles, read};
+use self::generations::View;
+pub(crate) use self::messages::is_request;
+use self::messages::{Entry, Operation};
+use self::row::{Holder, Lease};
+use self::table::Tables;
 use self::waiters::{Waiter, Waiting};
 
 /// Locks that one session may hold; one more is refused with 53200.
 pub const LOCKS_MAX: usize = 10_000;
 /// Sessions that may hold one lock or wait for it; one more is refused with 53200.
 pub const HOLDERS_MAX: usize = 10_000;
+/// Holders and waiters of all locks in the cluster; one more is refused with 53200.
+pub const ENTRIES_MAX: usize = 100_000;
 /// Longest wait for a lock, when `lock_timeout` says nothing.
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// The first and the longest pause between two looks at a lock that somebody else holds. Who gives one back
 /// wakes the waiters that it knows of.
 const LOOK_MIN: Duration = Duration::from_millis(10);
 const LOOK_MAX: Duration = Duration::from_millis(200);
-/// The pause of a waiter that has others ahead of it. Each look locks the row, so a long queue must not look
-/// often.
+/// The pause of a waiter that has others ahead of it. A long queue must not look often.
 const LOOK_BEHIND_OTHERS: Duration = Duration::from_secs(1);
-/// Attempts of one look or change that meets others.
+/// Attempts of one look that finds ended leases, or meets a reclaim.
 const ATTEMPTS_MAX: usize = 32;
 /// The longest pause between two tries to give something back.
 const GIVE_BACK_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Longest wait for the row itself, which is held for the time of one commit.
-const ROW_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a statement waits for what its transaction gave back; then it goes on by itself.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
+/// How long a lease that was seen running is not read again.
+const LEASE_TRUSTED_US: u64 = 1_000_000;
 /// Names of sessions that are gone are looked for when there are so many, and at every doubling.
 const SESSIONS_SWEPT_FROM: usize = 64;
 
@@ -115,15 +124,6 @@ impl Tag {
             _ => None,
         }
     }
-
-    fn key(self) -> Key {
-        let (database, class, number) = self.parts();
-        let mut key = keyspace::advisory_key(class, number);
-        if database != FIRST_DATABASE {
-            key.extend(database.to_be_bytes());
-        }
-        key
-    }
 }
 
 #[derive(Default)]
@@ -131,8 +131,13 @@ struct NodeState {
     sessions: BTreeMap<u128, Weak<Claims>>,
     /// How often the lease was lost.
     losses: u64,
-    /// How many waits have begun.
-    tickets: u64,
+    /// The end and the epoch of the lease that was lost last. The store shows them for a moment longer.
+    lost: Option<(Timestamp, u64)>,
+    /// The last number of a wait or a request.
+    number: u64,
+    /// The ends of the nodes' leases, as they were read last.
+    lease_ends: BTreeMap<Lease, Timestamp>,
+    view: View,
 }
 
 /// The advisory locks of a gateway's sessions.
@@ -140,6 +145,10 @@ pub struct NodeAdvisory {
     store: Arc<dyn KvStore>,
     env: Env,
     state: Mutex<NodeState>,
+    /// What this gateway keeps as a manager.
+    tables: Mutex<Tables>,
+    /// One task at a time looks for managers.
+    finding: tokio::sync::Mutex<()>,
     /// Wakes the deadlock detector.
     wait_began: Arc<Notify>,
 }
@@ -147,7 +156,8 @@ pub struct NodeAdvisory {
 impl NodeAdvisory {
     /// Over this store.
     pub fn new(store: Arc<dyn KvStore>, env: Env, wait_began: Arc<Notify>) -> NodeAdvisory {
-        NodeAdvisory { store, env, state: Mutex::default(), wait_began }
+        let (state, tables, finding) = Default::default();
+        NodeAdvisory { store, env, state, tables, finding, wait_began }
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeState> {
@@ -167,9 +177,46 @@ impl NodeAdvisory {
         })
     }
 
-    /// Is there such a session, or something of it that is not over?
-    fn knows(&self, id: u128) -> bool {
-        self.lock().sessions.get(&id).is_some_and(|c| c.strong_count() > 0)
+    fn next_number(&self) -> u64 {
+        let mut state = self.lock();
+        state.number += 1;
+        state.number
+    }
+
+    /// The epoch of the running lease, and how many were lost before it (ADL2).
+    fn lease(&self) -> Result<(u64, u64), kv::Error> {
+        let state = self.lock();
+        // In this order, since an epoch is told before its lease.
+        let (end, epoch) = (self.store.schema_lease(), self.store.lease_epoch());
+        match end > self.store.now() && state.lost != Some((end, epoch)) {
+            true => Ok((epoch, state.losses)),
+            false => Err(unavailable("this node has no lease now")),
+        }
+    }
+
+    /// Which leases of these entries have ended for good (ADL1)? An error is no answer: none.
+    async fn ended(&self, entries: &[Entry], own: Lease) -> Vec<Lease> {
+        let mut leases = Vec::from_iter(entries.iter().map(|(_, holder)| holder.lease()));
+        let now = self.store.now();
+        leases.retain(|lease| *lease != own && self.lock().lease_ends.get(lease) <= Some(&now));
+        if leases.is_empty() || bank::has("advisory-lease-not-awaited") {
+            return leases;
+        }
+        let nodes = match self.store.nodes().await {
+            Ok(nodes) => nodes,
+            Err(error) => {
+                tracing::debug!(%error, "nodes could not be looked up for an advisory lock");
+                return Vec::new();
+            }
+        };
+        // The reported end of a lease that may be extended is only an upper bound.
+        let trusted = now.plus_micros(LEASE_TRUSTED_US);
+        let ends = nodes.iter().filter_map(|n| Some(((n.node, n.epoch), n.expires?.min(trusted))));
+        self.lock().lease_ends = ends.collect();
+        leases.retain(|(node, epoch)| {
+            !nodes.iter().any(|n| n.node == *node && (n.live && n.epoch == *epoch || n.lease_before))
+        });
+        leases
     }
 
     fn know(&self, claims: &Arc<Claims>) {
@@ -183,15 +230,24 @@ impl NodeAdvisory {
     }
 
     /// ADL3. To be called before anything else that a lost lease changes.
-    pub fn lease_lost(&self) {
+    pub fn lease_lost(self: &Arc<Self>) {
         let sessions: Vec<Arc<Claims>> = {
             let mut state = self.lock();
             state.losses += 1;
+            state.lost = Some((self.store.schema_lease(), self.store.lease_epoch()));
+            state.view.known = None;
             std::mem::take(&mut state.sessions).into_values().filter_map(|c| c.upgrade()).collect()
         };
         for claims in sessions {
             claims.end_of_lease();
             claims.woken.notify_one();
+        }
+        // Recovery may have taken the record of the managers back, and ends all leases then (LV11).
+        let tables = std::mem::take(&mut *lock(&self.tables));
+        if !tables.is_empty()
+            && let Ok(handle) = tokio::runtime::Handle::try_current()
+        {
+            drop(handle.spawn(self.repair()));
         }
     }
 }
@@ -228,6 +284,8 @@ struct Claim {
 #[derive(Default)]
 struct Inner {
     held: BTreeMap<Tag, Counts>,
+    /// The epoch of the lease under which they are held.
+    epoch: u64,
     /// Claims of the transaction, oldest first.
     transaction: Vec<Claim>,
     /// What the running statement has claimed, and whether it has given something back.
@@ -237,6 +295,8 @@ struct Inner {
     lost: bool,
     /// What is being given back.
     pending: Vec<JoinHandle<()>>,
+    /// How many such tasks run, with those that nobody waits for. At [`LOCKS_MAX`], claims are refused.
+    releases: usize,
     waiter: Option<Waiter>,
 }
 
@@ -277,21 +337,6 @@ pub struct Claims {
     one: tokio::sync::Mutex<()>,
 }
 
-/// What a look at a row found.
-enum Looked {
-    /// The claim is in the row; how often the lease had been lost before.
-    Free { losses: u64 },
-    /// Others are in the way; whether waiters are among them.
-    Taken { by_waiters: bool },
-}
-
-/// Why a look found nothing.
-struct Failed {
-    error: Error,
-    /// The claim may be in the row, or come there.
-    may_be_written: bool,
-}
-
 /// What a look came to for the statement.
 enum Look {
     Granted(Granted),
@@ -321,8 +366,8 @@ fn lost() -> Error {
     .with_hint("Connect again.")
 }
 
-fn too_often() -> Error {
-    Error::new(SqlState::LOCK_NOT_AVAILABLE, "an advisory lock's row is changed too often")
+fn unavailable(why: &str) -> kv::Error {
+    kv::Error::Unavailable(why.into())
 }
 
 fn too_many(what: String) -> Error {
@@ -460,11 +505,13 @@ impl Claims {
         }
         let this = self.clone();
         let work = async move {
-            for tag in changed {
-                this.write_until_done(tag).await;
+            for tags in Vec::from_iter(changed).chunks(this.node.batch_max()) {
+                this.write_until_done(tags).await;
             }
+            this.lock().releases -= 1;
         };
         if let Ok(handle) = tokio::runtime::Handle::try_current() {
+            self.lock().releases += 1;
             let task = handle.spawn(work);
             let mut inner = self.lock();
             inner.pending.retain(|t| !t.is_finished());
@@ -472,203 +519,89 @@ impl Claims {
         }
     }
 
-    async fn write_until_done(self: &Arc<Claims>, tag: Tag) {
-        let mut pause = LOOK_MIN;
-        loop {
+    /// Makes the rows say what this session holds and wants, which is less than they said. Gives up with the
+    /// lease, whose entries others remove.
+    async fn write_until_done(&self, tags: &[Tag]) {
+        let (mut pause, losses) = (LOOK_MIN, self.node.lock().losses);
+        while self.node.lock().losses == losses {
             let written = {
                 let _one = self.one.lock().await;
-                self.write(tag).await
+                let kept = {
+                    let inner = self.lock();
+                    if inner.lost {
+                        return;
+                    }
+                    tags.iter().map(|tag| self.entry(&inner, *tag, inner.wants(*tag))).collect()
+                };
+                self.node.apply(Operation::Release(kept)).await
             };
             match written {
-                Ok(next) => break self.node.wake_next(tag, &next),
-                Err(_) if self.lock().lost => break,
-                Err(error) => {
-                    tracing::debug!(%error, "an advisory lock was not given back yet");
-                    self.node.env.timer.sleep(pause).await;
-                    pause = (pause * 2).min(GIVE_BACK_PAUSE_MAX);
-                }
+                Ok(next) => return self.node.wake_next(tags, &next.entries),
+                Err(error) => tracing::debug!(%error, "an advisory lock was not given back yet"),
             }
+            self.node.env.timer.sleep(pause).await;
+            pause = (pause * 2).min(GIVE_BACK_PAUSE_MAX);
         }
     }
 
-    /// Makes the row say what this session holds and wants, which is less than it said. Returns the waiters
-    /// whose turn it is then. Under `one`.
-    async fn write(&self, tag: Tag) -> Result<Vec<Holder>, Error> {
+    fn entry(&self, inner: &Inner, tag: Tag, wants: u8) -> Entry {
+        let (node, modes) = (self.node.store.node(), inner.modes(tag));
+        (tag, Holder { node, epoch: inner.epoch, session: self.id, modes, wants })
+    }
+
+    /// One look: claims the lock if nobody is in the way; otherwise a waiter joins the queue. Under `one`.
+    async fn look(self: &Arc<Claims>, claim: Claim, (epoch, losses): (u64, u64)) -> Result<Look, Error> {
+        let (node, Claim { tag, mode, .. }) = (&self.node, claim);
+        let mut ended = Vec::new();
         for _ in 0..ATTEMPTS_MAX {
-            let (modes, wants) = {
+            let operation = {
                 let inner = self.lock();
-                (inner.modes(tag), inner.wants(tag))
-            };
-            let options = TxnOptions { lock_wait_max: ROW_WAIT_MAX, ..TxnOptions::default() };
-            let mut txn = self.node.store.begin(options);
-            let key = tag.key();
-            let changed = async {
-                let mut holders = read(&mut *txn, &key).await?;
-                let Some(mine) = holders.iter_mut().find(|h| self.is_mine(h)) else { return Ok(None) };
-                // Only less: what is not in the row is not claimed by this.
-                mine.modes &= modes;
-                mine.wants &= wants;
-                holders.retain(|h| h.modes | h.wants != 0);
-                txn.put(key.clone(), (!holders.is_empty()).then(|| encode(&holders)))?;
-                Ok::<_, kv::Error>(Some(row::next_in_turn(&holders)))
-            }
-            .await;
-            let result = match changed {
-                Ok(Some(next)) => txn.commit().await.map(|_| next),
-                Ok(None) => {
-                    txn.rollback();
-                    Ok(Vec::new())
+                if inner.lost {
+                    return Err(lost());
                 }
-                Err(e) => Err(e),
-            };
-            match result {
-                Ok(next) => return Ok(next),
-                // It says the same after another attempt, whatever became of this one.
-                Err(kv::Error::Serialization(_) | kv::Error::Deadlock | kv::Error::Unknown(_)) => {}
-                Err(e) => return Err(kv_error(e)),
-            }
-        }
-        Err(too_often())
-    }
-
-    fn is_mine(&self, h: &Holder) -> bool {
-        h.session == self.id && h.node == self.node.store.node()
-    }
-
-    /// Is this holder certainly over? `over`: what was found of other nodes.
-    fn is_over(&self, h: &Holder, epoch: u64, over: &BTreeSet<(NodeId, u64)>) -> bool {
-        if h.node == self.node.store.node() && h.epoch == epoch {
-            return !self.node.knows(h.session);
-        }
-        over.contains(&(h.node, h.epoch))
-    }
-
-    /// Which of these nodes' leases have ended for good (ADL1)? An error is no answer: none.
-    async fn over(&self, holders: &[Holder]) -> BTreeSet<(NodeId, u64)> {
-        let nodes = match self.node.store.nodes().await {
-            Ok(nodes) => nodes,
-            Err(error) => {
-                tracing::debug!(%error, "nodes could not be looked up for an advisory lock");
-                return BTreeSet::new();
-            }
-        };
-        let lives = |h: &&Holder| {
-            let record = nodes.iter().find(|n| n.node == h.node);
-            record.is_some_and(|n| (n.live && n.epoch == h.epoch) || n.lease_before)
-        };
-        holders.iter().filter(|h| !lives(h)).map(|h| (h.node, h.epoch)).collect()
-    }
-
-    /// One look: claims the lock if nobody is in the way; otherwise a waiter joins the queue.
-    /// Under `one`. `ask`: other nodes' records are looked at as well.
-    async fn look(&self, tag: Tag, mode: Mode, mut ask: bool) -> Result<Looked, Failed> {
-        let store = &self.node.store;
-        let mut over = BTreeSet::new();
-        let mut may_be_written = false;
-        for _ in 0..ATTEMPTS_MAX {
-            // ADL2: in this order, since an epoch is told before its lease.
-            let losses = self.node.lock().losses;
-            let max_ts = store.schema_lease();
-            let epoch = store.lease_epoch();
-            if max_ts != Timestamp::MAX && max_ts <= store.now() {
-                let error = kv_error(kv::Error::Unavailable("this node has no lease now".into()));
-                return Err(Failed { error, may_be_written });
-            }
-            let (held, queues, passes) = {
-                let inner = self.lock();
-                let queues = inner.wants(tag) == mode.bit() && self.node.has_queues();
-                (inner.modes(tag), queues, inner.waiter.as_ref().is_some_and(|waiter| waiter.passes))
-            };
-            let options = TxnOptions { max_ts, lock_wait_max: ROW_WAIT_MAX, ..TxnOptions::default() };
-            let mut txn = store.begin(options);
-            let key = tag.key();
-            let mut in_the_way = Vec::new();
-            let found = async {
-                let mut holders = read(&mut *txn, &key).await?;
-                holders.retain(|h| self.is_mine(h) || !self.is_over(h, epoch, &over));
-                let me =
-                    Holder { node: store.node(), epoch, session: self.id, modes: held, wants: mode.bit() };
-                // An attempt whose outcome was unknown may have taken the lock, and others have queued since.
-                let has_it = |h: &Holder| self.is_mine(h) && h.epoch == epoch && h.modes & mode.bit() != 0;
-                let passes = passes || may_be_written && holders.iter().any(has_it);
-                let (holding, earlier) = obstacles(&holders, &me);
-                in_the_way = holding.chain(earlier.filter(|_| !passes)).cloned().collect();
-                let me = match in_the_way.is_empty() {
-                    true => Holder { modes: held | mode.bit(), wants: 0, ..me },
-                    false if queues && !holders.contains(&me) => me,
-                    false => return Ok(Some(false)),
-                };
-                holders.retain(|h| !self.is_mine(h));
-                if holders.len() >= HOLDERS_MAX {
-                    return Ok(None);
+                Operation::Acquire {
+                    entry: (tag, Holder { epoch, ..self.entry(&inner, tag, mode.bit()).1 }),
+                    ended: std::mem::take(&mut ended),
+                    queues: inner.wants(tag) == mode.bit() && node.has_queues(),
+                    passes: inner.waiter.as_ref().is_some_and(|waiter| waiter.passes),
                 }
-                holders.push(me);
-                txn.put(key.clone(), Some(encode(&holders)))?;
-                Ok::<_, kv::Error>(Some(true))
-            }
-            .await;
-            let result = match found {
-                Ok(Some(true)) => txn.commit().await.map(|_| in_the_way.is_empty()),
-                Ok(Some(false)) => {
-                    txn.rollback();
-                    Ok(false)
-                }
-                Ok(None) => {
-                    let error = too_many("too many sessions hold the same advisory lock".into());
-                    return Err(Failed { error, may_be_written });
-                }
-                Err(e) => Err(e),
             };
-            match result {
-                Ok(true) => return Ok(Looked::Free { losses }),
-                Ok(false) => {
-                    if std::mem::take(&mut ask)
-                        && in_the_way.iter().any(|h| h.node != store.node() || h.epoch != epoch)
-                    {
-                        over = self.over(&in_the_way).await;
-                        if in_the_way.iter().all(|h| self.is_over(h, epoch, &over)) {
-                            continue;
-                        }
+            let found = node.apply(operation).await.map_err(kv_error)?;
+            if found.entries.is_empty() {
+                // ADL3, ADL11: the end of the lease and a reclaim find the claim, or they have come before.
+                let mut inner = self.lock();
+                if inner.lost || node.lease() != Ok((epoch, losses)) {
+                    return Err(kv_error(unavailable("this node has lost its lease")));
+                }
+                if !node.lock().view.accepts(found.generation) {
+                    continue;
+                }
+                inner.epoch = epoch;
+                inner.held.entry(tag).or_default().of(claim.transaction)[mode.at()] += 1;
+                return Ok(Look::Granted(Granted { claims: self.clone(), claim, arrived: false }));
+            }
+            ended = node.ended(&found.entries, (node.store.node(), epoch)).await;
+            if ended.is_empty() {
+                return match found.is_full {
+                    true => Err(too_many("too many advisory locks are held or waited for".into())),
+                    false => {
+                        Ok(Look::Blocked { by_waiters: found.entries.iter().any(|(_, h)| h.modes == 0) })
                     }
-                    return Ok(Looked::Taken { by_waiters: in_the_way.iter().any(|h| h.modes == 0) });
-                }
-                // The same again does no harm: the row names the session.
-                Err(kv::Error::Serialization(_) | kv::Error::Deadlock) => {}
-                Err(kv::Error::Unknown(_)) => may_be_written = true,
-                Err(e) => return Err(Failed { error: kv_error(e), may_be_written }),
+                };
             }
         }
-        Err(Failed { error: too_often(), may_be_written })
+        Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "an advisory lock's row is changed too often"))
     }
 
     /// A look in a task of its own, which ends whatever becomes of the statement (ADL4).
-    async fn look_safely(self: &Arc<Claims>, claim: Claim, ask: bool) -> Result<Look, Error> {
+    async fn look_safely(self: &Arc<Claims>, claim: Claim) -> Result<Look, Error> {
         let this = self.clone();
         let looking = tokio::spawn(async move {
             let _one = this.one.lock().await;
-            // From here on this gateway knows the session (ADL1).
+            // In this order (ADL3): if the lease is not lost by the grant, the session is still known.
+            let lease = this.node.lease().map_err(kv_error)?;
             this.node.know(&this);
-            match this.look(claim.tag, claim.mode, ask).await {
-                Ok(Looked::Taken { by_waiters }) => Ok(Look::Blocked { by_waiters }),
-                Ok(Looked::Free { losses }) => {
-                    let mut inner = this.lock();
-                    // ADL3: from here on the end of the lease finds the claim, or it has come before and the
-                    // epoch is over.
-                    if inner.lost || this.node.lock().losses != losses {
-                        return Err(kv_error(kv::Error::Unavailable("this node has lost its lease".into())));
-                    }
-                    inner.held.entry(claim.tag).or_default().of(claim.transaction)[claim.mode.at()] += 1;
-                    drop(inner);
-                    Ok(Look::Granted(Granted { claims: this.clone(), claim, arrived: false }))
-                }
-                Err(Failed { error, may_be_written }) => {
-                    if may_be_written {
-                        let again = this.clone();
-                        drop(tokio::spawn(async move { again.write_until_done(claim.tag).await }));
-                    }
-                    Err(error)
-                }
-            }
+            this.look(claim, lease).await.inspect_err(|_| this.write_later([claim.tag].into()))
         });
         looking.await.map_err(|e| Error::internal(format!("looking at an advisory lock: {e}")))?
     }
@@ -696,14 +629,14 @@ impl Claims {
                 self.note(claim);
                 return Ok(true);
             }
-            if inner.held.len() >= LOCKS_MAX || inner.statement.len() >= LOCKS_MAX * 10 {
+            if inner.held.len().max(inner.releases) >= LOCKS_MAX || inner.statement.len() >= LOCKS_MAX * 10 {
                 return Err(too_many("too many advisory locks in one session".into()));
             }
         }
         let mut waiting = wait_max.map(|wait| (Waiting::new(self, claim), self.node.env.timer.sleep(wait)));
         let mut pause = LOOK_MIN;
         loop {
-            let by_waiters = match self.look_safely(claim, pause == LOOK_MIN || pause == LOOK_MAX).await? {
+            let by_waiters = match self.look_safely(claim).await? {
                 Look::Granted(mut granted) => {
                     granted.arrived = true;
                     self.note(claim);
@@ -819,11 +752,12 @@ mod tests {
             Tag::Two(5, -1, -1),
             Tag::One(5, i64::MIN),
         ];
-        let keys: BTreeSet<Key> = tags.iter().map(|t| t.key()).collect();
+        let keys: BTreeSet<_> = tags.iter().map(|t| t.key()).collect();
         assert_eq!(keys.len(), tags.len());
         for tag in tags {
             let (database, class, number) = tag.parts();
             assert_eq!(Tag::from_parts(database, class, number), Some(tag));
+            assert_eq!(Tag::of_key(&tag.key()), Some(tag));
         }
     }
 }

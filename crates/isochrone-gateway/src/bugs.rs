@@ -4,6 +4,20 @@ isochrone_base::bugs! {
     "sequence-lease-does-not-end" [SIM61] "the owner of a sequence hands out values after its lease";
     "deposed-owner-keeps-its-block" [SIM60 SIM61]
         "a sequence's owner goes on in its old block after another has drawn";
+    "advisory-grant-not-copied" [ADL1] "only the primary manager knows of an advisory lock";
+    "advisory-refusal-not-confirmed" [ADL4] "a deposed manager refuses an advisory lock that is free";
+    "advisory-table-not-sealed" [ADL1] "deposed managers go on granting advisory locks";
+    "advisory-table-installed-again" [ADL1] "a repeated offer resets a table of advisory locks";
+    "any-advisory-table-serves" [ADL1] "a table from a repeated offer stands in for one that was lost";
+    "late-advisory-request-applied" [ADL1] "a repeated release frees an advisory lock that was taken again";
+    "advisory-clock-ignored" [ADL9] "the next holder of an advisory lock has an earlier clock";
+    "advisory-lease-not-awaited" [ADL1] "an advisory lock is taken from a gateway whose lease runs";
+    "advisory-locks-not-reclaimed" [ADL1] "advisory locks are lost with both of their managers";
+    "reclaimed-generation-grants" [ADL1] "a gateway uses the old managers after it has reported its locks";
+    "reclaimed-generation-stays-open" [ADL1] "a gateway that starts during a reclaim uses the old managers";
+    "advisory-rows-not-adopted" [ADL1] "advisory locks are lost when an upgrade is finished";
+    "advisory-table-not-repaired" [SIM90] "advisory locks wait for a lease after a rolling restart";
+    "slow-advisory-manager-stays" [SIM93] "a slow gateway goes on managing advisory locks";
     "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";
     "concurrent-index-queues" [SIM70] "writers queue behind CREATE INDEX CONCURRENTLY";
     "published-ddl-not-read" [SIM71] "a gateway keeps its catalog when it is told of a change";

@@ -231,8 +231,9 @@ impl Database {
     pub fn background_tasks(self: &Arc<Database>) -> BoxFuture<'static, ()> {
         let this = Arc::downgrade(self);
         Box::pin(async move {
-            let mut tasks = tokio::task::JoinSet::new();
+            let (mut tasks, mut once) = (tokio::task::JoinSet::new(), tokio::task::JoinSet::new());
             if let Some(db) = this.upgrade() {
+                once.spawn(db.advisory().repair());
                 db.jobs().supervise(&mut tasks);
                 tasks.spawn(task::boxed(db.log().sweeper()));
                 tasks.spawn(task::boxed(crate::waits::log::run(&db)));

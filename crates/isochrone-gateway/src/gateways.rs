@@ -192,6 +192,9 @@ impl Gateway for DatabaseGateway {
             if crate::sequences::is_request(&message) {
                 return db.sequences().answer(from, message).await;
             }
+            if crate::advisory::is_request(&message) {
+                return db.advisory().answer(from, message).await.map_err(|e| e.to_string());
+            }
             if crate::sessions::is_request(&message) {
                 return crate::sessions::answer(&db, message).await;
             }
@@ -207,6 +210,7 @@ impl Gateway for DatabaseGateway {
 
     fn set_slow_nodes(&self, nodes: Vec<NodeId>) {
         if let Some(db) = self.0.upgrade() {
+            db.advisory().set_slow_nodes(nodes.clone());
             db.sequences().set_slow_nodes(nodes);
         }
     }

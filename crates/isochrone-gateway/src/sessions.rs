@@ -13,7 +13,7 @@
 //! Before cluster version 3 no other gateway is asked.
 
 mod local;
-mod messages;
+pub(crate) mod messages;
 mod pids;
 
 use std::time::Duration;

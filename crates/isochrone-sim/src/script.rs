@@ -14,6 +14,7 @@
 //!
 //! A script that did not come to the chosen moment has failed: no case passes by not happening.
 
+pub mod advisory;
 pub(crate) mod appends;
 mod calls;
 pub mod cleanup;

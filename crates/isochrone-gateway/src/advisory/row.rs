@@ -1,19 +1,17 @@
 //! The row of an advisory lock: the sessions that hold it or wait for it. Waiters stand in the order of their
 //! arrival.
-//!
-//!     version, count, then for each: node, epoch, session (16 bytes), modes held | mode wanted << 2
 
-use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{Bytes, NodeId};
-use isochrone_kv::{self as kv, KvTxn, Lock};
+use isochrone_base::NodeId;
+use isochrone_base::codec::{DecodeError, Reader};
 
 use super::Mode;
+use crate::sessions::messages::{Decoded, Wire, get};
 
-/// Version of the encoding of a row.
-const VERSION: u8 = 1;
+/// A node, and the epoch of one of its leases.
+pub(super) type Lease = (NodeId, u64);
 
 /// A session in a row.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Holder {
     pub node: NodeId,
     pub epoch: u64,
@@ -32,6 +30,19 @@ pub(super) fn session_id(random: u128, pid: i32) -> u128 {
 impl Holder {
     pub fn pid(&self) -> i32 {
         self.session as i32
+    }
+
+    pub fn lease(&self) -> Lease {
+        (self.node, self.epoch)
+    }
+
+    /// What becomes of it when its request is granted, queued or refused.
+    pub fn after_request(self, is_granted: bool, queues: bool) -> Holder {
+        match is_granted {
+            true => Holder { modes: self.modes | self.wants, wants: 0, ..self },
+            false if queues => self,
+            false => Holder { wants: 0, ..self },
+        }
     }
 
     pub fn is_same_session(&self, other: &Holder) -> bool {
@@ -72,51 +83,29 @@ pub(super) fn next_in_turn(row: &[Holder]) -> Vec<Holder> {
     row.iter().filter(|h| h.wants != 0).filter(is_next).cloned().collect()
 }
 
-pub(super) fn encode(holders: &[Holder]) -> Bytes {
-    let mut out = vec![VERSION];
-    put_u64(&mut out, holders.len() as u64);
-    for h in holders {
-        put_u64(&mut out, u64::from(h.node.0));
-        put_u64(&mut out, h.epoch);
-        out.extend_from_slice(&h.session.to_be_bytes());
-        out.push(h.modes | h.wants << 2);
+impl Wire for Holder {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.lease().put(out);
+        out.extend_from_slice(&self.session.to_be_bytes());
+        out.push(self.modes | self.wants << 2);
     }
-    out.into()
-}
 
-fn decode(row: Bytes) -> Result<Vec<Holder>, DecodeError> {
-    let mut r = Reader::new(row);
-    if r.u8()? != VERSION {
-        return Err(DecodeError::Invalid("version of an advisory lock"));
-    }
-    let n = r.count(19)?;
-    let mut holders = Vec::with_capacity(n);
-    for _ in 0..n {
-        let (node, epoch) = (NodeId(r.u32()?), r.u64()?);
-        let session = r.take(16)?;
-        let session = session[..].try_into().map_err(|_| DecodeError::Invalid("session"))?;
+    fn get(r: &mut Reader) -> Decoded<Holder> {
+        let (node, epoch) = get(r)?;
+        let session = r.take(16)?[..].try_into().map_err(|_| DecodeError::Invalid("session"))?;
         let (session, bits) = (u128::from_be_bytes(session), r.u8()?);
-        holders.push(Holder { node, epoch, session, modes: bits & 3, wants: bits >> 2 });
+        Ok(Holder { node, epoch, session, modes: bits & 3, wants: bits >> 2 })
     }
-    r.finish()?;
-    Ok(holders)
-}
-
-/// Reads a row in order to change it.
-pub(super) async fn read(txn: &mut dyn KvTxn, key: &[u8]) -> Result<Vec<Holder>, kv::Error> {
-    read_with(txn, key, Lock::Exclusive).await
-}
-
-pub(super) async fn read_with(txn: &mut dyn KvTxn, key: &[u8], lock: Lock) -> Result<Vec<Holder>, kv::Error> {
-    let Some(row) = txn.get(key, lock).await? else { return Ok(Vec::new()) };
-    decode(row).map_err(|e| kv::Error::Internal(format!("the row of an advisory lock: {e}")))
 }
 
 #[cfg(test)]
 mod tests {
+    use isochrone_base::Bytes;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::messages::VERSION;
+    use crate::sessions::messages::{decode, encode};
 
     fn holder(n: u32, modes: u8, wants: u8) -> Holder {
         Holder { node: NodeId(n), epoch: 7, session: session_id(u128::MAX - 5, n as i32), modes, wants }
@@ -125,7 +114,8 @@ mod tests {
     #[test]
     fn rows_come_back() {
         let holders = [holder(1, 3, 0), holder(200, 2, 1)];
-        let row = encode(&holders);
+        let (row, decode) = (encode(&holders), decode::<Holder>);
+        assert_eq!(row[..21], [&[1, 2, 1, 7][..], &holders[0].session.to_be_bytes(), &[3]].concat());
         for cut in 0..row.len() {
             assert!(decode(row.slice(..cut)).is_err(), "cut at {cut}");
         }

@@ -6,10 +6,12 @@ use std::sync::{Arc, Weak};
 
 use futures_util::future::try_join_all;
 use isochrone_base::{NodeId, version};
-use isochrone_kv::{self as kv, TxnOptions};
+use isochrone_kv as kv;
 use isochrone_types::{EPOCH_2000_US, Error};
 
-use super::row::{Holder, obstacles, read_with};
+use super::messages::{Entry, Operation};
+use super::row::{Holder, obstacles};
+use super::table::Rows;
 use super::{Claim, Claims, Mode, NodeAdvisory, Tag};
 use crate::sessions::{ANSWER_WAIT_MAX, Request};
 use crate::waits::{EARLIER_MAX, Kind, Lock, Object, Wait};
@@ -42,11 +44,7 @@ impl<'a> Waiting<'a> {
     /// After a look that found somebody in the way. Fails if the wait was ended as a deadlock.
     pub fn goes_on(&self) -> Result<(), Error> {
         let node = &self.claims.node;
-        let ticket = {
-            let mut state = node.lock();
-            state.tickets += 1;
-            state.tickets
-        };
+        let ticket = node.next_number();
         let mut inner = self.claims.lock();
         let Some(waiter) = &mut inner.waiter else { return Ok(()) };
         if waiter.blocked.is_none() {
@@ -74,7 +72,7 @@ impl NodeAdvisory {
         self.store.has_version(version::CONCURRENCY)
     }
 
-    fn sessions(&self) -> Vec<Arc<Claims>> {
+    pub(super) fn sessions(&self) -> Vec<Arc<Claims>> {
         self.lock().sessions.values().filter_map(Weak::upgrade).collect()
     }
 
@@ -87,14 +85,17 @@ impl NodeAdvisory {
         })
     }
 
-    /// Tells the waiters whose turn it is for a lock, wherever they are.
-    pub(super) fn wake_next(&self, tag: Tag, next: &[Holder]) {
+    /// Tells the waiters whose turn it is for these locks, wherever they are.
+    pub(super) fn wake_next(&self, tags: &[Tag], next: &[Entry]) {
         if !self.has_queues() {
-            let waiters = self.sessions().into_iter().filter(|claims| claims.lock().wants(tag) != 0);
+            let waiters = self
+                .sessions()
+                .into_iter()
+                .filter(|claims| tags.iter().any(|tag| claims.lock().wants(*tag) != 0));
             return waiters.for_each(|claims| claims.woken.notify_one());
         }
         let mut by_node = BTreeMap::<NodeId, Vec<u128>>::new();
-        next.iter().for_each(|waiter| by_node.entry(waiter.node).or_default().push(waiter.session));
+        next.iter().for_each(|(_, waiter)| by_node.entry(waiter.node).or_default().push(waiter.session));
         self.wake(&by_node.remove(&self.store.node()).unwrap_or_default());
         for (node, sessions) in by_node {
             let (store, request) = (self.store.clone(), Request::Wake { sessions }.encode());
@@ -138,17 +139,16 @@ impl NodeAdvisory {
     }
 
     /// The waits of this gateway's sessions, or of one of them, with whom the rows show in their way now.
-    pub(crate) async fn waits(&self, of: Option<i32>) -> Result<Vec<Wait>, kv::Error> {
+    pub(crate) async fn waits(self: &Arc<Self>, of: Option<i32>) -> Result<Vec<Wait>, kv::Error> {
         let is_asked_for = |claims: &Claims| of.is_none_or(|pid| pid == claims.activity.pid());
         let waiters = Vec::from_iter(self.waiters().filter(|(claims, ..)| is_asked_for(claims)));
         let tags = BTreeSet::from_iter(waiters.iter().map(|(_, waiter, _)| waiter.tag));
-        let read = |tag: Tag| async move {
-            let mut txn = self.store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
-            let row = read_with(&mut *txn, &tag.key(), kv::Lock::None).await;
-            txn.rollback();
-            row.map(|row| (tag, row))
-        };
-        let rows = BTreeMap::from_iter(try_join_all(tags.into_iter().map(read)).await?);
+        // Stored rows are read side by side, and a manager is asked once.
+        let tags = Vec::from_iter(tags);
+        let reads = Vec::from_iter(
+            tags.chunks(self.batch_max()).map(|tags| self.apply(Operation::Read(tags.to_vec()))),
+        );
+        let rows = Rows::new(try_join_all(reads).await?.into_iter().flat_map(|read| read.entries).collect());
         let wait = |(claims, waiter, (ticket, since)): (Arc<Claims>, Waiter, (u64, i64))| {
             let modes = claims.lock().modes(waiter.tag);
             let me = Holder {
@@ -158,7 +158,7 @@ impl NodeAdvisory {
                 modes,
                 wants: waiter.mode.bit(),
             };
-            let row = &rows[&waiter.tag];
+            let row = rows.row(waiter.tag);
             // It may have been granted or given up since it was listed.
             if self.has_queues() && !row.iter().any(|h| h.is_same_session(&me) && h.wants == me.wants) {
                 return None;

@@ -107,13 +107,13 @@ pub(crate) fn encode<T: Wire>(items: &[T]) -> Bytes {
 }
 
 /// The items of an answer.
-pub(super) fn decode<T: Wire>(bytes: Bytes) -> Decoded<Vec<T>> {
+pub(crate) fn decode<T: Wire>(bytes: Bytes) -> Decoded<Vec<T>> {
     whole(bytes, get)
 }
 
-type Decoded<T> = Result<T, DecodeError>;
+pub(crate) type Decoded<T> = Result<T, DecodeError>;
 
-fn whole<T>(bytes: Bytes, read: impl FnOnce(&mut Reader) -> Decoded<T>) -> Decoded<T> {
+pub(crate) fn whole<T>(bytes: Bytes, read: impl FnOnce(&mut Reader) -> Decoded<T>) -> Decoded<T> {
     let mut r = Reader::new(bytes);
     if r.u8()? != VERSION {
         return Err(DecodeError::Invalid("version of the encoding"));
@@ -129,7 +129,7 @@ pub(crate) trait Wire: Sized {
     fn get(r: &mut Reader) -> Decoded<Self>;
 }
 
-fn get<T: Wire>(r: &mut Reader) -> Decoded<T> {
+pub(crate) fn get<T: Wire>(r: &mut Reader) -> Decoded<T> {
     T::get(r)
 }
 

@@ -4,7 +4,7 @@ use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
 use crate::script::{
-    appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
+    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
     index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races, reclaims, sequences,
     sessions, slots, topics, upgrades, write_skew,
 };
@@ -204,6 +204,20 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("follower-resolves-in-one-job", jobs::resolution_at_a_follower_that_is_behind),
     ("birth-before-the-commit-index", jobs::split_beside_a_held_disk),
     ("removal-ignores-replays", jobs::removal_beside_a_held_replay),
+    ("advisory-grant-not-copied", advisory::dead_primary),
+    ("advisory-lease-not-awaited", advisory::dead_primary),
+    ("advisory-refusal-not-confirmed", advisory::deposed_primary::<true>),
+    ("advisory-table-not-sealed", advisory::deposed_primary::<false>),
+    ("advisory-table-installed-again", advisory::repeated_calls::<false>),
+    ("late-advisory-request-applied", advisory::repeated_calls::<false>),
+    ("any-advisory-table-serves", advisory::repeated_calls::<true>),
+    ("advisory-locks-not-reclaimed", advisory::repeated_calls::<true>),
+    ("reclaimed-generation-grants", advisory::needless_reclaim::<false>),
+    ("reclaimed-generation-stays-open", advisory::needless_reclaim::<true>),
+    ("advisory-clock-ignored", advisory::fast_holder),
+    ("advisory-table-not-repaired", advisory::rolling_restart),
+    ("slow-advisory-manager-stays", advisory::slow_primary),
+    ("advisory-rows-not-adopted", advisory::held_across_an_upgrade),
     ("dead-span-not-cut", queues::job_among_deleted_rows),
     ("dead-span-hides-the-past", queues::job_among_deleted_rows),
 ];

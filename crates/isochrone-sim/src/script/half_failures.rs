@@ -1,7 +1,7 @@
 //! One lasting fault each, under the canaries (SIM90 to SIM92). The victim leads the meta range.
 //!
-//! Invariant SIM93: leaders and sequences leave a slow node, and leaders return to it slowly. They also leave
-//! the ends of a cut link. While a node is delayed, none moves only for balance.
+//! Invariant SIM93: leaders, sequences and advisory locks leave a slow node, and leaders return to it slowly.
+//! They also leave the ends of a cut link. While a node is delayed, none moves only for balance.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -279,3 +279,62 @@ async fn a_restart_ends_all_claims() {
     let mut next = Client::new(&again).await;
     assert!(is_free(&mut next, "1").await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn holders_and_waiters_outlast_the_end_of_an_upgrade() {
+    for nodes in [1, 3] {
+        let stores = TestStore::upgrading(nodes);
+        let gateways = Vec::from_iter(stores.iter().map(|s| database_on(s.clone())));
+        let last = gateways.last().unwrap();
+        let (mut holder, mut other) = (Client::new(&gateways[0]).await, Client::new(last).await);
+        holder.ok("select pg_advisory_lock(1), pg_advisory_lock_shared(2, 3)").await;
+        assert!(!is_free(&mut other, "1").await && is_free(&mut other, "2").await);
+        let waiting =
+            super::cluster_sessions::start(Client::new(last).await, "select pg_advisory_lock(1)").await;
+        stores[0].finish_upgrade();
+        pause(Duration::from_secs(2)).await;
+        assert!(!waiting.is_finished());
+        assert!(!is_free(&mut other, "2, 3").await && gets(&mut other, "lock_shared(2, 3)").await);
+        holder.ok("select pg_advisory_unlock(1)").await;
+        let (_next, out) = waiting.await.unwrap();
+        assert!(!out.contains("ERROR") && !is_free(&mut holder, "1").await, "{out}");
+        let stored =
+            stores[0].rows(isochrone_base::KeyRange::prefix(&isochrone_base::keyspace::ADVISORY)).await;
+        assert_eq!(stored.len(), 1, "only the record of the managers is left");
+    }
+}
+
+/// ADL12: a commit of a row is on its way while another gateway adopts the rows.
+#[tokio::test(start_paused = true)]
+async fn a_row_that_comes_after_the_managers_grants_nothing() {
+    let stores = TestStore::upgrading(2);
+    let gateways = Vec::from_iter(stores.iter().map(|s| database_on(s.clone())));
+    let (mut late, mut quick) = (Client::new(&gateways[0]).await, Client::new(&gateways[1]).await);
+    stores[0].delay_commits(500);
+    let overtakes = async {
+        pause(Duration::from_millis(100)).await;
+        stores[1].finish_upgrade();
+        gets(&mut quick, "lock(1)").await
+    };
+    assert_eq!(tokio::join!(gets(&mut late, "lock(1)"), overtakes), (false, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_keep_their_order_when_the_primary_is_lost() {
+    let cluster = super::cluster_sessions::Cluster::on(TestStore::cluster(3));
+    assert!(is_free(&mut cluster.client(0).await, "1").await);
+    let mut holder = cluster.client(1).await;
+    holder.ok("select pg_advisory_lock(1)").await;
+    let mut waiters = Vec::new();
+    for node in [2, 1, 2, 1] {
+        waiters.push(
+            super::cluster_sessions::start(cluster.client(node).await, "select pg_advisory_lock(1)").await,
+        );
+    }
+    cluster.stores[0].set_reachable(false);
+    for waiter in waiters {
+        assert!(!waiter.is_finished());
+        holder.ok("select pg_advisory_unlock(1)").await;
+        holder = tokio::time::timeout(Duration::from_millis(50), waiter).await.unwrap().unwrap().0;
+    }
+}
