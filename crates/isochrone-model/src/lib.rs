@@ -15,6 +15,7 @@
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
 //! * [`columns`] R45, likewise.
 //! * [`support`]: node leases that other nodes extend, likewise.
+//! * [`advisory`]: advisory locks that outlive their managers, likewise.
 //! * [`reclaims`]: locks that outlive their leader, likewise.
 //! * [`regrouping`] and [`stale_replicas`]: splits and merges, and a node that has missed them, likewise.
 //!
@@ -22,6 +23,7 @@
 //! not modelled is listed in `docs/model.md`.
 #![forbid(unsafe_code)]
 
+pub mod advisory;
 pub mod claims;
 pub mod columns;
 pub mod config;
