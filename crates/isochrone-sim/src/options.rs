@@ -310,6 +310,8 @@ pub enum Workload {
     Topics,
     /// Transactions read their own writes through secondary indexes.
     Indexes,
+    /// Advisory locks are taken and released.
+    Advisory,
 }
 
 impl Workload {
@@ -325,6 +327,7 @@ impl Workload {
         (Workload::Keys, "keys"),
         (Workload::Topics, "topics"),
         (Workload::Indexes, "indexes"),
+        (Workload::Advisory, "advisory"),
     ];
 
     /// Its name on the command line.
@@ -577,6 +580,7 @@ impl Options {
             | Workload::Bookings
             | Workload::Keys
             | Workload::Topics
+            | Workload::Advisory
             | Workload::Indexes => SplitMix64::split(seed, w.name()).below(3) == 0,
             _ => random.below(2) == 0,
         });

@@ -21,8 +21,17 @@ use crate::Options;
 use crate::time::sleep;
 use crate::world::{Found, World};
 
-const KINDS: [&str; 8] =
-    ["a read", "a snapshot", "a scan", "a write", "a transaction", "an insert", "a key", "a record"];
+const KINDS: [&str; 9] = [
+    "a read",
+    "a snapshot",
+    "a scan",
+    "a write",
+    "a transaction",
+    "an insert",
+    "a key",
+    "a record",
+    "a lock",
+];
 const SHARDS: u64 = 5;
 const PAUSE_MAX: Duration = Duration::from_millis(600);
 
@@ -59,6 +68,7 @@ pub(crate) async fn run(world: Arc<World>, node: Arc<Gateway>) {
         let random = SplitMix64::split(world.options.seed, &format!("canary {} {kind}", node.id));
         Canary { world: world.clone(), node: node.clone(), kind, random }.repeat()
     };
+    let _repair = tokio::task::JoinSet::from_iter([node.database.advisory().repair()]);
     tokio::task::JoinSet::from_iter(KINDS.map(canary)).join_all().await;
 }
 
@@ -136,6 +146,7 @@ impl Canary {
                 vec![("BEGIN", vec![]), (ADD, vec![shard, id]), (ADD, vec![other, id]), ("COMMIT", vec![])]
             }
             "an insert" => vec![("INSERT INTO canary_visits DEFAULT VALUES", vec![])],
+            "a lock" => vec![("SELECT pg_advisory_xact_lock_shared($1)", vec![-id])],
             "a key" => return self.put_and_get().await.map(|()| session),
             _ => return self.produce_and_fetch(shard as i32 % 2).await.map(|()| session),
         };

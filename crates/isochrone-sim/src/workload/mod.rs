@@ -3,6 +3,7 @@
 //! Every workload has a book of what its clients were told, which outlives nodes. Clients belong to a life of
 //! a node and end with it: what they were doing then, they were told nothing about.
 
+mod advisory;
 mod append;
 mod bank;
 mod bookings;
@@ -60,6 +61,7 @@ pub(crate) struct Books {
     bookings: bookings::Book,
     keys: keys::Book,
     topics: topics::Book,
+    advisory: advisory::Book,
     indexes: indexes::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
@@ -98,6 +100,7 @@ impl Books {
             bookings: bookings::Book::default(),
             keys: keys::Book::default(),
             topics: topics::Book::default(),
+            advisory: advisory::Book::default(),
             indexes: indexes::Book::default(),
             set_up: AtomicUsize::new(0),
         }
@@ -120,6 +123,7 @@ impl Books {
         sum += *self.bookings.counts();
         sum += self.keys.counts();
         sum += self.topics.counts();
+        sum += self.advisory.counts();
         sum += *self.indexes.counts();
         sum
     }
@@ -220,6 +224,11 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
             Workload::Bookings => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(bookings::client(world.clone(), node.clone(), life, id)));
+                }
+            }
+            Workload::Advisory => {
+                for id in 0..world.options.clients {
+                    tasks.push(Box::pin(advisory::client(world.clone(), node.clone(), life, id)));
                 }
             }
             Workload::Indexes => {
@@ -325,7 +334,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Bookings => bookings::set_up(world, node).await?,
                 Workload::Indexes => indexes::set_up(node).await?,
-                Workload::Keys | Workload::Topics => {}
+                Workload::Advisory | Workload::Keys | Workload::Topics => {}
                 Workload::Sequence => sequence::set_up(node).await?,
                 Workload::Register => register::set_up(world, node).await?,
             }
@@ -367,6 +376,10 @@ pub(crate) async fn settle(
     if is_there(world, Workload::Sequence) {
         at("draws from the sequence");
         sequence::draw_once(world, node).await?;
+    }
+    if is_there(world, Workload::Advisory) {
+        at("takes all advisory locks");
+        advisory::take_all(node).await?;
     }
     if is_there(world, Workload::Keys) {
         at("puts a key of etcd's API, and waits for its leases to end");
@@ -415,6 +428,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Topics) {
         topics::last_checks(world, node).await?;
+    }
+    if is_there(world, Workload::Advisory) {
+        advisory::take_all(node).await?;
     }
     if is_there(world, Workload::Bookings) {
         bookings::check(world, node).await?;

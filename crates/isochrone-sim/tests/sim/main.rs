@@ -2,6 +2,7 @@
 //!
 //! Tests that run by default use fixed seeds. Those ignored as `soak` take long, or use fresh seeds.
 
+mod advisory;
 mod bank;
 mod concurrency;
 mod deadlocks;
