@@ -13,6 +13,7 @@
 //! * [`model`] the steps; [`state`] what a state holds; [`mod@search`] the search;
 //! * [`quiet`] R32, as a small model of its own.
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
+//! * [`promises`]: idle nodes that a snapshot does not ask, likewise.
 //! * [`columns`] R45, likewise.
 //! * [`support`]: node leases that other nodes extend, likewise.
 //! * [`advisory`]: advisory locks that outlive their managers, likewise.
@@ -33,6 +34,7 @@ pub mod mistake;
 pub mod model;
 mod notices;
 pub mod observation;
+pub mod promises;
 pub mod quiet;
 pub mod reclaims;
 mod recovery;
