@@ -81,5 +81,17 @@ isochrone_base::bugs! {
     "silent-node-counts-as-observed" [CH6] "a snapshot drops its window though a node did not answer";
     "snapshot-is-not-announced" [OB6] "a node with a slow clock commits below an earlier snapshot";
     "raised-snapshot-is-not-announced" [OB6] "the nodes hear only of the proposed snapshot";
+    "leader-ignores-its-promise" [CH6] "an idle leader serves a commit without telling its hub";
+    "writing-node-promises" [CH6] "a node counts as idle during a long commit";
+    "promise-hides-a-waiting-commit" [OB7] "a node counts as idle while its write lies ahead of its clock";
+    "overtaken-promise-counts" [CH6] "a hub relies on a promise that arrives after its revocation";
+    "promise-never-expires" [CH6] "a hub relies on a promise until it is revoked";
+    "promise-outlasts-a-suspension" [OB7] "a hub does not count the time that its machine was suspended";
+    "restart-forgets-the-promise" [OB7] "a node writes while its hub relies on its earlier process";
+    "second-hub-takes-the-promise" [OB7] "a node forgets its promise when another hub polls it";
+    "failed-revocation-counts" [OB6] "a node writes although its hub has not answered";
+    "revocation-brings-no-clock" [OB6] "an idle node commits below the snapshots that have skipped it";
+    "revoker-misses-a-raised-snapshot" [OB6] "a round skips a node to its end, although that has revoked";
+    "hub-answers-for-everybody" [CH6] "a gateway counts nodes that have not answered its hub";
     "follower-resolves-in-one-job" [TH10] "a follower that is behind resolves all pieces at once";
 }

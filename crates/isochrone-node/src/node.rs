@@ -273,9 +273,13 @@ impl Node {
         local.set_reclaims(!alone);
         let mesh = Arc::new(Mesh::new(id, &locality, network, env.clone(), engine.version().clone()));
         let network: Arc<dyn Network> = mesh.network.clone();
-        let observer = Observer::new(id, &locality, clock.clone(), network.clone());
+        let observer = Observer::new(id, &locality, clock.clone(), network.clone(), env.timer.clone());
+        if !alone {
+            observer.keep_earlier_promises();
+        }
         observer.know(identity.voters.iter().copied().chain(network.peers().into_iter().map(|p| p.node)));
-        let router = Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone(), observer));
+        let router =
+            Arc::new(Router::new(id, local.clone(), clock.clone(), network.clone(), observer.clone()));
         let temp =
             isochrone_kv::TempSpace::for_node(&env, snapshots.with_file_name("tmp"), tuning.temp_files_max);
         let config = isochrone_txn::Config {
@@ -287,6 +291,7 @@ impl Node {
         };
         let coordinator =
             Coordinator::new(router.clone(), clock.clone(), env.random.clone(), env.timer.clone(), config)?;
+        coordinator.set_gate(observer);
         let recoverer = Recoverer::new(coordinator.clone());
         let recover = WeakRecover(OnceLock::new());
         let _first = recover.0.set(Arc::downgrade(&recoverer));

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::hash::fnv64;
-use isochrone_base::version::{GUARDS, LOCK_RECLAIMS, OLDEST, RELAYS};
+use isochrone_base::version::{CLOCK_BOUNDS, GUARDS, LOCK_RECLAIMS, OLDEST, RELAYS};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
@@ -93,6 +93,8 @@ struct State {
     /// By time of arrival and order of sending.
     on_the_way: BTreeMap<(Duration, u64), (NodeId, Envelope)>,
     sent: u64,
+    /// See [`SimNet::traffic`].
+    traffic: u64,
     next_call: u64,
     up: BTreeMap<NodeId, Arc<Mailbox>>,
     /// Who is cut off from everybody else.
@@ -144,6 +146,12 @@ impl SimNet {
     /// From now on every message takes this long.
     pub(crate) fn set_delay(&self, delay: Duration) {
         self.fixed_us.store(delay.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// The messages so far, with two for each call. The periodic calls between all pairs are left out: no
+    /// load changes their rate, and its jitter would hide all else in a large cluster.
+    pub(crate) fn traffic(&self) -> u64 {
+        self.state().traffic
     }
 
     pub(crate) fn set_faulty(&self, faulty: bool) {
@@ -205,6 +213,11 @@ impl SimNet {
             Body::Call(_, p) => ("call", p),
             Body::Answer(_, Ok(p)) => ("answer", p),
             _ => ("event", &[]),
+        };
+        self.state().traffic += match &body {
+            Body::Call(_, p) if !is_periodic(p) => 2,
+            Body::Message(_) => 1,
+            _ => 0,
         };
         world.note(what, &[u64::from(from.0), u64::from(to.0), fnv64(payload)]);
         if self.watch.as_ref().is_some_and(|w| !w.leaves(from, to, &body)) {
@@ -441,12 +454,21 @@ impl Network for Port {
     }
 }
 
+/// Is this a probe, news, or call 8 to a witness?
+fn is_periodic(payload: &Bytes) -> bool {
+    match Kind::split(payload) {
+        Ok((Kind::Call, call)) => call.get(1) == Some(&8),
+        other => matches!(other, Ok((Kind::Probe | Kind::News, _))),
+    }
+}
+
 /// The cluster version that a message needs.
 fn version_of(payload: &Bytes) -> u32 {
     let version = match Kind::split(payload) {
         Ok((Kind::Probe | Kind::Relayed, _)) => return RELAYS,
         Ok((Kind::StampedUnlock, _)) => return LOCK_RECLAIMS,
         Ok((Kind::News, news)) => news.first().copied(),
+        Ok((Kind::Call, call)) if matches!(call.get(1), Some(22..=24)) => return CLOCK_BOUNDS,
         Ok((Kind::Call, call)) if call.first() > Some(&LAST_CALL_OF_VERSION_2) => return GUARDS,
         Ok((Kind::Call | Kind::Routes | Kind::Quiet, _)) => Some(2),
         Ok((Kind::Unlock, request)) => request.first().copied(),

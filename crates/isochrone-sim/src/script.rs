@@ -28,6 +28,7 @@ pub mod entries;
 pub mod exclusion;
 mod filter;
 pub mod half_failures;
+pub mod hubs;
 pub mod index_reads;
 pub mod jobs;
 pub mod lagging;

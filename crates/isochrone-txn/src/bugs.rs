@@ -39,6 +39,7 @@ isochrone_base::bugs! {
     "lock-timeout-starts-again" [LR10] "each new leader gives a waiter its whole timeout";
     "split-aborts-the-commit" [SIM70] "a commit that meets a split is not tried again";
     "fixes-crowd-each-other-out" [SIM70] "a large commit overloads a leader at every attempt";
+    "coordinator-ignores-its-promise" [OB6] "an idle gateway commits without telling its hub";
     "window-cut-anew" [SIM70] "an observed snapshot still moves when it meets a later write";
     "skipped-row-counts-as-validated" [T6] "a moving snapshot trusts the locks of written rows";
     "index-read-trusts-locks" [X13] "an index is read without validating the written rows";

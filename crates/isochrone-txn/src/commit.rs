@@ -255,6 +255,7 @@ async fn run(coordinator: Arc<Coordinator>, mut request: Request) -> Result<Time
     let keys = std::mem::take(&mut request.locks);
     let mut locks = Locks { client: coordinator.client.clone(), txn: request.txn, keys };
     let wrote = !request.writes.is_empty();
+    let _writing = if wrote { coordinator.begin_write().await } else { None };
     let (mut pushes, mut aborts) = (0, 0);
     let result = loop {
         let prepares = pushes > 0 && request.retried_at.is_some();

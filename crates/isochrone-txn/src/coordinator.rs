@@ -23,6 +23,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::config::Config;
 use crate::contention::{HotIndexes, HotRows};
+use crate::gate::{self, WriteGate, Writing};
 use crate::metrics::Metrics;
 use crate::retry::Backoff;
 
@@ -68,6 +69,7 @@ pub struct Coordinator {
     pub(crate) unfinished: Arc<Semaphore>,
     pub(crate) follow_ups: crate::commit::FollowUps,
     staging: Staging,
+    gate: OnceLock<Arc<dyn WriteGate>>,
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
     pub(crate) backlogs: crate::changes::Backlogs,
@@ -99,6 +101,7 @@ impl Coordinator {
             unfinished: Arc::new(Semaphore::new(config.unfinished_max)),
             staging: Staging::new(config.memory.limit() / STAGED_PART),
             follow_ups: Default::default(),
+            gate: OnceLock::new(),
             broken: OnceLock::new(),
             commits: 0.into(),
             backlogs: Default::default(),
@@ -107,6 +110,17 @@ impl Coordinator {
             changing: HotRows::default(),
             config,
         }))
+    }
+
+    /// Makes all commits pass a gate. Only the first call counts.
+    pub fn set_gate(&self, gate: Arc<dyn WriteGate>) {
+        let _only_the_first = self.gate.set(gate);
+    }
+
+    /// See [`gate::pass`].
+    pub(crate) async fn begin_write(&self) -> Option<Writing> {
+        let gate = self.gate.get().filter(|_| !bank::has("coordinator-ignores-its-promise"))?;
+        Some(gate::pass(&**gate).await)
     }
 
     /// Transactions with writes that it has committed.

@@ -24,6 +24,7 @@ mod comparison;
 pub mod config;
 mod contention;
 pub mod coordinator;
+pub mod gate;
 mod heartbeat;
 mod metrics;
 mod readset;

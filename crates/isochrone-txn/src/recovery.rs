@@ -127,6 +127,7 @@ impl Recoverer {
             }
             AnchorReply::Undecided | AnchorReply::Unknown => {}
         }
+        let _writing = coordinator.begin_write().await;
         let verdict = match suspect.mode {
             Mode::Staged => Decision::Abort, // R30
             mode => {

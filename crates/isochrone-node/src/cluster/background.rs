@@ -45,7 +45,10 @@ impl Cluster {
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
             self.every(OFTEN, |this| async move {
                 if this.version().has(isochrone_base::version::CONCURRENCY) {
-                    this.router.observer.probe(|node| this.is_fenced(node), &this.mesh.delayed_nodes()).await;
+                    let (observer, delayed) = (&this.router.observer, this.mesh.delayed_nodes());
+                    let has_hubs = this.version().has(isochrone_base::version::CLOCK_BOUNDS);
+                    observer.allow_hubs(has_hubs && !delayed.contains(&this.identity.node));
+                    observer.probe(|node| this.is_fenced(node), &delayed).await;
                 }
             }),
             Box::pin(self.clone().fence_predecessors()),

@@ -62,6 +62,13 @@ pub(super) enum Call {
     Reclaim(Reclaim),
     /// My unlocks may have been lost: check all my locks for orphans.
     CheckLocks,
+    /// Run a round for me, as my hub. Answer: `(Reading, Vec<NodeId>)`. This and the next two are of cluster
+    /// version 4.
+    ObserveRegion(Timestamp),
+    /// As `Observe`, from your hub. Answer: `Reading`, and whether you promise to write nothing.
+    Poll(Timestamp),
+    /// I am about to write: rely on my promise no longer. Answer: `Timestamp`.
+    Revoke,
     /// Extend my lease, which ends then. Answer: `Timestamp`. This and the next two are of cluster version 4.
     Extend(Timestamp),
     /// Extend no lease that ends at or below this. Answer: your uptime and your promises.
@@ -113,6 +120,9 @@ impl Message for Call {
                 reclaim.put(out);
             }
             Call::CheckLocks => out.push(20),
+            Call::ObserveRegion(proposed) => (22, *proposed).put(out),
+            Call::Poll(snapshot) => (23, *snapshot).put(out),
+            Call::Revoke => out.push(24),
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -147,6 +157,9 @@ impl Message for Call {
             18 => Call::SendLocks(r.key()?),
             19 => Call::Reclaim(Message::take(r)?),
             20 => Call::CheckLocks,
+            22 => Call::ObserveRegion(r.ts()?),
+            23 => Call::Poll(r.ts()?),
+            24 => Call::Revoke,
             25 => Call::Extend(r.ts()?),
             26 => Call::Withdraw(r.ts()?),
             27 => Call::CloseLease,
@@ -305,6 +318,11 @@ impl Cluster {
                 encode(Ok(()))
             }
             Call::Observe(snapshot) => encode(self.router.observer.reading(from, snapshot)),
+            Call::ObserveRegion(proposed) => {
+                encode(self.router.observer.observe_region(from, proposed).await)
+            }
+            Call::Poll(snapshot) => encode(self.router.observer.answer_poll(from, snapshot)),
+            Call::Revoke => encode(self.router.observer.answer_revocation(from)),
             Call::AdoptLocks(key, locks) => {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))

@@ -587,6 +587,7 @@ impl Cluster {
     }
 
     async fn serve(&self, from: NodeId, sent: Timestamp, request: Request) -> Response {
+        let _writing = self.router.observer.admit(from, &request).await;
         match request {
             Request::Commit1(piece) => self.commit_and_unlock(from, piece).await,
             Request::Compute(who, range, program) => self

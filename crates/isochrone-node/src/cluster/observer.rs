@@ -4,6 +4,7 @@
 //!
 //! One round is under way at a time. Whoever comes meanwhile shares the next one. A round proposes this node's
 //! clock as the snapshot. If an answer names a later write, that is the snapshot, and the nodes are told again.
+//! In a large region a [`hub`] runs the round, and the [`promises`] of idle nodes count as their answers.
 //!
 //! Invariants
 //!   OB3  A round is complete only if every node that this one or any answer knows of has answered it. A node
@@ -17,7 +18,11 @@
 //! Such nodes are probed in the background, and reads at them keep their window. A node that has just started
 //! does not answer, because its clock may not have reached what its earlier process acknowledged.
 
+mod hub;
+mod promises;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -26,11 +31,13 @@ use futures_util::future::{Shared, WeakShared, join_all};
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{NodeId, Timestamp, bank};
 use isochrone_clock::Hlc;
+use isochrone_env::Timer;
 use isochrone_kv::Error;
 use isochrone_net::{BoxFuture, Lane, Network};
 use isochrone_placement::Locality;
 use isochrone_shard::api::Observation;
 
+use self::promises::{Ledger, Promisor};
 use super::calls::Call;
 use super::message::{Answer, Kind, Message, put_text, take_text};
 use super::{UNCERTAINTY, hear_clock};
@@ -83,7 +90,10 @@ struct Heard {
     acknowledged: Timestamp,
 }
 
-type Round = BoxFuture<'static, Observation>;
+/// It also gives the peers that have answered, in order.
+type Round = BoxFuture<'static, (Observation, Arc<[NodeId]>)>;
+/// `None`: the node has not answered.
+type Answers = Vec<(NodeId, Option<Heard>)>;
 
 /// A round belongs to those who wait for it, and is dropped with the last of them.
 #[derive(Default)]
@@ -93,6 +103,8 @@ struct Rounds {
     under_way: Option<WeakShared<Round>>,
     /// The highest clock of any answer, and above the observation of every round that has ended.
     highest: Timestamp,
+    /// By the monotonic clock.
+    hub_avoided_until: Duration,
 }
 
 /// See the module.
@@ -101,9 +113,15 @@ pub struct Observer {
     region: String,
     clock: Arc<Hlc>,
     network: Arc<dyn Network>,
+    timer: Arc<dyn Timer>,
     started_ns: u64,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     rounds: Mutex<Rounds>,
+    allows_hubs: AtomicBool,
+    ledger: Mutex<Ledger>,
+    promisor: Mutex<Promisor>,
+    /// Held by the write that revokes this node's promise.
+    revocation: tokio::sync::Mutex<()>,
 }
 
 impl Observer {
@@ -113,10 +131,23 @@ impl Observer {
         locality: &Locality,
         clock: Arc<Hlc>,
         network: Arc<dyn Network>,
+        timer: Arc<dyn Timer>,
     ) -> Arc<Observer> {
         let region = locality.domain("region").unwrap_or_default().join(",");
-        let (started_ns, peers, rounds) = (clock.monotonic_ns(), Mutex::default(), Mutex::default());
-        Arc::new(Observer { node, region, clock, network, started_ns, peers, rounds })
+        Arc::new(Observer {
+            node,
+            region,
+            started_ns: clock.monotonic_ns(),
+            clock,
+            network,
+            timer,
+            peers: Mutex::default(),
+            rounds: Mutex::default(),
+            allows_hubs: AtomicBool::new(false),
+            ledger: Mutex::default(),
+            promisor: Mutex::default(),
+            revocation: Default::default(),
+        })
     }
 
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {
@@ -148,32 +179,56 @@ impl Observer {
         matches!(self.peers().get(&node), Some(Peer::Near(since)) if *since <= observed)
     }
 
-    /// This node's answer to a round of another.
-    pub(super) fn reading(&self, from: NodeId, snapshot: Timestamp) -> Result<Reading, Error> {
-        self.know([from]);
+    /// The peers that a filter selects, in order.
+    fn select(&self, selects: impl Fn(Peer) -> bool) -> Vec<NodeId> {
+        self.peers().iter().filter(|(_, peer)| selects(**peer)).map(|(node, _)| *node).collect()
+    }
+
+    fn members(&self) -> Vec<NodeId> {
+        self.select(|peer| peer != Peer::Removed)
+    }
+
+    fn check_started(&self) -> Result<(), Error> {
         let uptime = Duration::from_nanos(self.clock.monotonic_ns().saturating_sub(self.started_ns));
         if !self.clock.is_set() || uptime < UNCERTAINTY {
             return Err(Error::Unavailable("this node is starting".into()));
         }
-        let peers =
-            self.peers().iter().filter(|(_, peer)| **peer != Peer::Removed).map(|(n, _)| *n).collect();
+        Ok(())
+    }
+
+    /// OB6.
+    fn raise_clock(&self, snapshot: Timestamp) {
         if !bank::has("snapshot-is-not-announced") {
             self.clock
                 .update(snapshot.min(self.clock.physical().plus_micros(UNCERTAINTY.as_micros() as u64)));
         }
+    }
+
+    /// This node's answer to a round of another.
+    pub(super) fn reading(&self, from: NodeId, snapshot: Timestamp) -> Result<Reading, Error> {
+        self.know([from]);
+        self.check_started()?;
+        self.raise_clock(snapshot);
         Ok(Reading {
             acknowledged: self.clock.written().min(self.clock.latest()),
             clock: self.clock.last(),
             region: self.region.clone(),
-            peers,
+            peers: self.members(),
         })
+    }
+
+    async fn call<T: Message>(&self, node: NodeId, call: Call, wait_max: Duration) -> Option<T> {
+        let call = Kind::Call.wrap(&call.encode());
+        let answer = self.network.call(node, Lane::Session, call, wait_max).await.ok()?;
+        Answer::<T>::decode(answer).ok()?.0.ok()
     }
 
     /// Tells one node of a snapshot, and this node's clock of the answer.
     async fn ask(&self, node: NodeId, snapshot: Timestamp) -> Option<Heard> {
-        let call = Kind::Call.wrap(&Call::Observe(snapshot).encode());
-        let answer = self.network.call(node, Lane::Session, call, ANSWER_WAIT_MAX).await.ok()?;
-        let reading = Answer::<Reading>::decode(answer).ok()?.0.ok()?;
+        self.hear(self.call(node, Call::Observe(snapshot), ANSWER_WAIT_MAX).await?)
+    }
+
+    fn hear(&self, reading: Reading) -> Option<Heard> {
         hear_clock(&self.clock, reading.acknowledged).ok().filter(|()| self.clock.is_set())?;
         self.raise_highest(reading.clock);
         self.know(reading.peers);
@@ -187,14 +242,16 @@ impl Observer {
         rounds.highest
     }
 
-    /// Asks the nodes that a filter selects, all at once.
-    async fn ask_all(
-        &self,
-        selects: impl Fn(Peer) -> bool,
-        snapshot: Timestamp,
-    ) -> Vec<(NodeId, Option<Heard>)> {
-        let nodes = Vec::from_iter(self.peers().iter().filter(|(_, peer)| selects(**peer)).map(|(n, _)| *n));
-        join_all(nodes.into_iter().map(|node| async move { (node, self.ask(node, snapshot).await) })).await
+    /// Asks these nodes, all at once.
+    async fn ask_all(&self, nodes: Vec<NodeId>, snapshot: Timestamp, is_hub: bool) -> Answers {
+        let polled_at = is_hub.then(|| self.moment());
+        let ask = |node| async move {
+            match polled_at {
+                Some(now) => (node, self.poll(node, snapshot, now).await),
+                None => (node, self.ask(node, snapshot).await),
+            }
+        };
+        join_all(nodes.into_iter().map(ask)).await
     }
 
     pub(super) fn is_delayed(&self, node: NodeId) -> bool {
@@ -213,29 +270,50 @@ impl Observer {
                 unchanged => unchanged,
             };
         }
-        for (node, heard) in self.ask_all(|peer| peer == Peer::Silent, Timestamp::MIN).await {
+        let silent = self.select(|peer| peer == Peer::Silent);
+        for (node, heard) in self.ask_all(silent, Timestamp::MIN, false).await {
             if let Some(Heard { is_near, .. }) = heard {
                 self.peers().insert(node, if is_near { Peer::Near(Timestamp::MAX) } else { Peer::Far });
             }
         }
     }
 
-    async fn round(&self) -> Observation {
-        metrics::counter!("isochrone_clock_observations_total").increment(1);
+    /// Chooses the snapshot of a round, and makes it known.
+    async fn agree(&self) -> (Timestamp, Answers) {
         let proposed = self.clock.now();
-        let mut answers = self.ask_all(|peer| matches!(peer, Peer::Near(_)), proposed).await;
+        let near = self.select(|peer| matches!(peer, Peer::Near(_)));
+        let hub = self.hub_of(&near);
+        let is_hub = hub == Some(self.node);
+        if let Some(hub) = hub.filter(|_| !is_hub)
+            && let Some(heard) = self.ask_hub(hub, &near, proposed).await
+        {
+            let answers = near.into_iter().map(|node| (node, Some(heard)));
+            return (proposed.max(heard.acknowledged), answers.collect());
+        }
+        let mut answers = self.ask_all(near, proposed, is_hub).await;
         let snapshot =
             answers.iter().filter_map(|(_, heard)| *heard).fold(proposed, |ts, h| ts.max(h.acknowledged));
         if snapshot > proposed && !bank::has("raised-snapshot-is-not-announced") {
-            let behind =
-                answers.iter_mut().filter(|(_, heard)| heard.is_some_and(|h| h.acknowledged < snapshot));
-            join_all(behind.map(|(node, heard)| async { *heard = self.ask(*node, snapshot).await })).await;
+            let is_behind = |heard: Heard| match heard.acknowledged {
+                Timestamp::MIN => !bank::has("revoker-misses-a-raised-snapshot"),
+                acknowledged => acknowledged < snapshot,
+            };
+            let behind = answers.extract_if(.., |(_, heard)| heard.is_some_and(is_behind));
+            let behind = Vec::from_iter(behind.map(|(node, _)| node));
+            answers.extend(self.ask_all(behind, snapshot, is_hub).await);
+            answers.sort_unstable_by_key(|(node, _)| *node);
         }
+        (snapshot, answers)
+    }
+
+    async fn round(&self) -> (Observation, Arc<[NodeId]>) {
+        metrics::counter!("isochrone_clock_observations_total").increment(1);
+        let (snapshot, answers) = self.agree().await;
         let at = self.raise_highest(self.clock.now());
-        let (mut peers, mut answered) = (self.peers(), 0);
+        let (mut peers, mut answered) = (self.peers(), Vec::new());
         for (node, heard) in answers {
             let Some(peer @ &mut Peer::Near(since)) = peers.get_mut(&node) else { continue };
-            answered += usize::from(heard.is_some());
+            answered.extend(heard.map(|_| node));
             *peer = match heard.map(|heard| heard.is_near) {
                 Some(true) => Peer::Near(since.min(at)),
                 Some(false) => Peer::Far,
@@ -243,15 +321,16 @@ impl Observer {
             };
         }
         let members = peers.values().filter(|peer| **peer != Peer::Removed).count();
-        Observation {
-            snapshot,
-            at,
-            is_complete: answered == members || bank::has("silent-node-counts-as-observed"),
-        }
+        let is_complete = answered.len() == members || bank::has("silent-node-counts-as-observed");
+        (Observation { snapshot, at, is_complete }, answered.into())
     }
 
     /// Joins the next round.
-    pub(super) fn observe(self: &Arc<Observer>) -> Shared<Round> {
+    pub(super) fn observe(self: &Arc<Observer>) -> impl Future<Output = Observation> + use<> {
+        self.join_round().map(|(observation, _)| observation)
+    }
+
+    fn join_round(self: &Arc<Observer>) -> Shared<Round> {
         let mut rounds = self.rounds();
         if let Some(next) = rounds.next.as_ref().and_then(WeakShared::upgrade) {
             return next;

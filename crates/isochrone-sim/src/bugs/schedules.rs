@@ -5,7 +5,7 @@ use isochrone_base::version::NEWEST;
 
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
-    index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races, reclaims, sequences,
+    hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races, reclaims, sequences,
     sessions, slots, topics, upgrades, write_skew,
 };
 
@@ -184,6 +184,16 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("lock-trusted", concurrency::snapshot_moves_after_a_lost_lock),
     ("skipped-row-counts-as-validated", concurrency::snapshot_moves_after_a_lost_lock),
     ("silent-node-counts-as-observed", concurrency::reader_that_observes_nobody),
+    ("coordinator-ignores-its-promise", hubs::idle_gateway_commits),
+    ("revocation-brings-no-clock", hubs::idle_gateway_commits),
+    ("failed-revocation-counts", hubs::unanswered_revocation),
+    ("promise-never-expires", hubs::promise_runs_out),
+    ("leader-ignores-its-promise", hubs::idle_leader_commits),
+    ("writing-node-promises", hubs::polls_during_a_commit),
+    ("promise-hides-a-waiting-commit", hubs::polls_during_a_commit_wait),
+    ("overtaken-promise-counts", hubs::revocation_overtakes_its_promise),
+    ("revoker-misses-a-raised-snapshot", hubs::revocation_during_a_round),
+    ("hub-answers-for-everybody", hubs::hub_misses_a_node),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
     ("index-read-trusts-locks", index_reads::after_a_lost_lock),
     ("refilled-key-keeps-its-entries", index_reads::after_a_refill),

@@ -158,6 +158,26 @@ pub fn lost_answers(seed: u64) -> Result<(), String> {
     stage.endure(Lasting::Links([((leader, NodeId(leader.0 % 3 + 1)), LinkFault::LosesAll)].into()))
 }
 
+/// The hub of seven nodes has one of five faults, by the seed. A busy reader makes the others promise (OB7).
+pub fn faulty_hub(seed: u64) -> Result<(), String> {
+    let ((mut stage, _), hub) = (open::<7>(seed)?, NodeId(7));
+    stage.spawn(NodeId(4), |node| async move {
+        while node.clock.is_set() {
+            node.store.begin(TxnOptions::default()).observe().await;
+            sleep(10 * MS).await;
+        }
+    });
+    stage.wait(SECOND)?;
+    let links = Vec::from_iter((1..hub.0).map(|node| (NodeId(node), hub)));
+    stage.endure(match seed % 5 {
+        0 => Lasting::Down(hub),
+        1 => Lasting::Starved(hub, 300 * MS),
+        2 => Lasting::Links(both_ways(&links, LinkFault::Delays(150 * MS))),
+        3 => Lasting::Links(both_ways(&links[..3], LinkFault::LosesAll)),
+        _ => Lasting::Flapping(both_ways(&links, LinkFault::LosesAll), 2 * SECOND, SECOND),
+    })
+}
+
 /// Each of four nodes reaches only its neighbours in a line.
 pub fn line(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, c, d]) = open(seed)?;

@@ -8,6 +8,7 @@ mod concurrency;
 mod deadlocks;
 mod edits;
 mod faults;
+mod hubs;
 mod notices;
 mod placement;
 mod reads;

@@ -144,6 +144,7 @@ async fn commit_staged(txn: &mut Txn, staged: stage::Staged) -> Result<Timestamp
     let coordinator = txn.cx.coordinator.clone();
     let keys = txn.locks.take().collect();
     let locks = Locks { client: coordinator.client.clone(), txn: txn.cx.id, keys };
+    let _writing = coordinator.begin_write().await;
     let candidate = candidate(&coordinator, txn.snapshot.ts(), txn.cx.options.external.is_some());
     let key_shared = std::mem::take(&mut txn.locks.key_shared);
     stage::conclude(staged, candidate, txn.cx.options.max_ts, key_shared, locks).await

@@ -62,7 +62,8 @@ fn router(time: Arc<ManualClock>, network: Arc<Nodes>) -> Router {
     let clock = Arc::new(Hlc::new(time, Timestamp::MIN));
     let shards = Shards::open(Arc::new(MemEngine::new()), NodeId(5), clock.clone(), Config::default());
     let local = LocalShards::new(shards.unwrap(), Arc::new(Never), Arc::new(NoWait), Routing::Cluster);
-    let observer = Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone());
+    let observer =
+        Observer::new(NodeId(5), &Default::default(), clock.clone(), network.clone(), Arc::new(NoWait));
     Router::new(NodeId(5), Arc::new(local), clock, network, observer)
 }
 
@@ -127,7 +128,8 @@ async fn reads_of_the_past_take_no_hop() {
     shards.apply_entries(ShardId(1), &[(11, 6, entry.encode())]).unwrap();
     let local = Arc::new(LocalShards::new(shards, Arc::new(Never), Arc::new(NoWait), Routing::Cluster));
     let network = Nodes::new(|_, _| None);
-    let observer = Observer::new(NodeId(2), &Default::default(), clock.clone(), network.clone());
+    let observer =
+        Observer::new(NodeId(2), &Default::default(), clock.clone(), network.clone(), Arc::new(NoWait));
     let router = Router::new(NodeId(2), local.clone(), clock, network.clone(), observer);
     let closed = p.plus_micros(1_000);
     let told = Closed { shard: ShardId(1), index: 11, closed };

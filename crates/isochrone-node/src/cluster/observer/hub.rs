@@ -1,0 +1,178 @@
+//! In a large region, one node runs the rounds of all gateways, and skips the idle nodes (ADR 99).
+//!
+//!     gateways ── ObserveRegion ──▶ hub ── Poll ──▶ nodes that have written lately
+//!                                    ▲─── Revoke ── an idle node, before it writes
+//!
+//! Each gateway takes the highest node that it would ask as its hub. They need not agree. A hub may pass the
+//! question on, but only to a higher node, so none goes in a circle.
+//!
+//! Invariant OB9: a hub's round stands for a gateway's only if it began after the gateway asked, and has an
+//! answer or a promise from every node that the gateway would have asked. Otherwise the gateway asks them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use isochrone_base::sync::lock;
+use isochrone_base::{NodeId, Timestamp, bank};
+use isochrone_kv::Error;
+use isochrone_net::BoxFuture;
+use isochrone_shard::wire::Request;
+use isochrone_txn::gate::{self, WriteGate, Writing};
+
+use super::promises::{Moment, Promise};
+use super::{ANSWER_WAIT_MAX, Heard, Observer, Reading};
+use crate::cluster::calls::Call;
+
+/// With fewer peers to ask, a hub saves too few messages for its additional round trip.
+const HUB_PEERS_MIN: usize = 5;
+/// After a hub has failed to answer, the gateway asks the nodes itself for this long.
+const HUB_AVOIDED_FOR: Duration = Duration::from_secs(1);
+/// The pause after a failed revocation. The attempts end with the promise.
+const REVOKE_PAUSE: Duration = Duration::from_millis(50);
+
+impl Observer {
+    /// Whether rounds may go through a hub. They need cluster version 4, and a delayed node is no hub.
+    pub(in crate::cluster) fn allow_hubs(&self, are_allowed: bool) {
+        self.allows_hubs.store(are_allowed, Ordering::Relaxed);
+    }
+
+    /// To be called at the start of a node that is not alone (OB7).
+    pub(crate) fn keep_earlier_promises(&self) {
+        lock(&self.promisor).restarted(self.monotonic());
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_nanos(self.clock.monotonic_ns())
+    }
+
+    pub(super) fn moment(&self) -> Moment {
+        let (shown_us, now_ns) = (self.clock.wall_shown_us(), self.clock.monotonic_ns());
+        let wall_us = self.clock.elapsed_us(now_ns).saturating_add_signed(shown_us);
+        Moment { monotonic: Duration::from_nanos(now_ns), wall: Duration::from_micros(wall_us) }
+    }
+
+    /// The hub of a round over these peers. It may be this node.
+    pub(super) fn hub_of(&self, near: &[NodeId]) -> Option<NodeId> {
+        let has_hub = near.len() >= HUB_PEERS_MIN
+            && self.allows_hubs.load(Ordering::Relaxed)
+            && self.rounds().hub_avoided_until <= self.monotonic();
+        has_hub.then(|| near.iter().copied().fold(self.node, NodeId::max))
+    }
+
+    /// The hub's answer, if it stands for all these peers (OB9).
+    pub(super) async fn ask_hub(&self, hub: NodeId, near: &[NodeId], proposed: Timestamp) -> Option<Heard> {
+        let answer: Option<(Reading, Vec<NodeId>)> =
+            self.call(hub, Call::ObserveRegion(proposed), ANSWER_WAIT_MAX).await;
+        let Some((heard, answered)) = answer.and_then(|(reading, nodes)| Some((self.hear(reading)?, nodes)))
+        else {
+            self.rounds().hub_avoided_until = self.monotonic() + HUB_AVOIDED_FOR;
+            return None;
+        };
+        let has_all = near.iter().all(|node| *node == hub || answered.binary_search(node).is_ok());
+        (heard.is_near && (has_all || bank::has("hub-answers-for-everybody"))).then_some(heard)
+    }
+
+    /// Joins the next round for a gateway. Gives its result, and the peers that it stands for.
+    pub(in crate::cluster) async fn observe_region(
+        self: &Arc<Observer>,
+        from: NodeId,
+        proposed: Timestamp,
+    ) -> Result<(Reading, Vec<NodeId>), Error> {
+        self.know([from]);
+        self.check_started()?;
+        self.raise_clock(proposed);
+        let (observation, answered) = self.join_round().await;
+        let reading = Reading {
+            clock: observation.at,
+            acknowledged: observation.snapshot,
+            region: self.region.clone(),
+            peers: self.members(),
+        };
+        Ok((reading, answered.to_vec()))
+    }
+
+    /// As [`Observer::ask`], unless the node's promise stands for its answer. This node's clock has reached
+    /// the snapshot, so a later revocation carries it to the node (OB8).
+    pub(super) async fn poll(&self, node: NodeId, snapshot: Timestamp, now: Moment) -> Option<Heard> {
+        {
+            let mut ledger = lock(&self.ledger);
+            if ledger.relies_on(node, now) {
+                // The clock was told of the node's writes when the promise came.
+                return Some(Heard { is_near: true, acknowledged: Timestamp::MIN });
+            }
+            ledger.poll(node, now);
+        }
+        let (reading, has_promise): (Reading, bool) =
+            self.call(node, Call::Poll(snapshot), ANSWER_WAIT_MAX).await?;
+        let heard = self.hear(reading)?;
+        if has_promise && heard.is_near {
+            lock(&self.ledger).promised(node);
+        }
+        Some(heard)
+    }
+
+    /// This node's reading, and whether it promises to write nothing without notice.
+    pub(in crate::cluster) fn answer_poll(
+        &self,
+        hub: NodeId,
+        snapshot: Timestamp,
+    ) -> Result<(Reading, bool), Error> {
+        let has_promise = !self.is_delayed(hub) && {
+            let mut promisor = lock(&self.promisor);
+            promisor.count_poll() && promisor.promise(hub, self.monotonic())
+        };
+        // Read after the promise, so that it covers all writes before it.
+        let written = self.clock.written();
+        let reading = self.reading(hub, snapshot)?;
+        // A commit that waits for the clock (R23) is not in the reading yet.
+        let is_final = written <= reading.acknowledged || bank::has("promise-hides-a-waiting-commit");
+        Ok((reading, has_promise && is_final))
+    }
+
+    /// Ends a node's promise. Gives a timestamp at or above every snapshot that has relied on it.
+    pub(in crate::cluster) fn answer_revocation(&self, from: NodeId) -> Result<Timestamp, Error> {
+        lock(&self.ledger).revoke(from);
+        self.check_started().map(|()| self.clock.now())
+    }
+
+    /// Returns when no promise binds this node. The caller counts as writing, so no new one is given.
+    async fn revoke(&self) {
+        let _one_for_all = self.revocation.lock().await;
+        let binding = || lock(&self.promisor).binding(|| self.monotonic());
+        while let Some(Promise { hub, until }) = binding() {
+            let left = || until.saturating_sub(self.monotonic());
+            if let Some(hub) = hub {
+                let clock: Option<Timestamp> = self.call(hub, Call::Revoke, left()).await;
+                if let Some(clock) = clock.filter(|_| !bank::has("revocation-brings-no-clock")) {
+                    self.raise_clock(clock);
+                }
+                if clock.is_some() || bank::has("failed-revocation-counts") {
+                    return lock(&self.promisor).revoked();
+                }
+            }
+            self.timer.sleep(left().min(REVOKE_PAUSE)).await;
+        }
+    }
+
+    /// OB7 for another node's request. The result is to be held until that is answered.
+    pub(in crate::cluster) async fn admit(&self, from: NodeId, request: &Request) -> Option<Writing> {
+        use Request::{Commit1, Decide, Fix, Prepare, Probe};
+        if !matches!(request, Prepare(_) | Commit1(_) | Fix(_) | Probe(_) | Decide { .. })
+            || bank::has("leader-ignores-its-promise")
+        {
+            return None;
+        }
+        // OB3: the hub learns of a new node from the leader of its first write, if not before.
+        self.know([from]);
+        Some(gate::pass(self).await)
+    }
+}
+
+impl WriteGate for Observer {
+    fn enter(&self) -> (Writing, Option<BoxFuture<'_, ()>>) {
+        let mut promisor = lock(&self.promisor);
+        let promise = promisor.binding(|| self.monotonic());
+        (promisor.begin_write(), promise.map(|_| Box::pin(self.revoke()) as BoxFuture<'_, ()>))
+    }
+}
