@@ -120,9 +120,9 @@ impl Message for Call {
                 reclaim.put(out);
             }
             Call::CheckLocks => out.push(20),
-            Call::ObserveRegion(proposed) => (22, *proposed).put(out),
-            Call::Poll(snapshot) => (23, *snapshot).put(out),
-            Call::Revoke => out.push(24),
+            Call::ObserveRegion(proposed) => (28, *proposed).put(out),
+            Call::Poll(snapshot) => (29, *snapshot).put(out),
+            Call::Revoke => out.push(30),
             Call::Undrain => out.push(12),
             Call::Checkpoint(key) => {
                 out.push(13);
@@ -157,12 +157,12 @@ impl Message for Call {
             18 => Call::SendLocks(r.key()?),
             19 => Call::Reclaim(Message::take(r)?),
             20 => Call::CheckLocks,
-            22 => Call::ObserveRegion(r.ts()?),
-            23 => Call::Poll(r.ts()?),
-            24 => Call::Revoke,
             25 => Call::Extend(r.ts()?),
             26 => Call::Withdraw(r.ts()?),
             27 => Call::CloseLease,
+            28 => Call::ObserveRegion(r.ts()?),
+            29 => Call::Poll(r.ts()?),
+            30 => Call::Revoke,
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -373,7 +373,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..28, 0..40)) {
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..31, 0..40)) {
             fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
                 if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
                     assert_eq!(T::decode(x.encode().into()), Ok(x));

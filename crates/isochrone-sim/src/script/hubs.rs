@@ -20,8 +20,8 @@ const WRITER: NodeId = NodeId(5);
 const HUB: NodeId = NodeId(6);
 const MS: Duration = Duration::from_millis(1);
 /// The tags of two calls.
-const POLL: u8 = 23;
-const REVOKE: u8 = 24;
+const POLL: u8 = 29;
+const REVOKE: u8 = 30;
 
 fn is_call(payload: &Bytes, tag: u8) -> bool {
     matches!(Kind::split(payload), Ok((Kind::Call, body)) if body.get(1) == Some(&tag))
