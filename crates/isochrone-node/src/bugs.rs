@@ -93,5 +93,6 @@ isochrone_base::bugs! {
     "revocation-brings-no-clock" [OB6] "an idle node commits below the snapshots that have skipped it";
     "revoker-misses-a-raised-snapshot" [OB6] "a round skips a node to its end, although that has revoked";
     "hub-answers-for-everybody" [CH6] "a gateway counts nodes that have not answered its hub";
+    "hub-lowers-the-snapshot" [OB6] "a gateway accepts a round that announced less than it proposed";
     "follower-resolves-in-one-job" [TH10] "a follower that is behind resolves all pieces at once";
 }

@@ -20,6 +20,8 @@
 
 mod hub;
 mod promises;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
@@ -224,8 +226,8 @@ impl Observer {
     }
 
     /// Tells one node of a snapshot, and this node's clock of the answer.
-    async fn ask(&self, node: NodeId, snapshot: Timestamp) -> Option<Heard> {
-        self.hear(self.call(node, Call::Observe(snapshot), ANSWER_WAIT_MAX).await?)
+    async fn ask(&self, node: NodeId, snapshot: Timestamp, wait_max: Duration) -> Option<Heard> {
+        self.hear(self.call(node, Call::Observe(snapshot), wait_max).await?)
     }
 
     fn hear(&self, reading: Reading) -> Option<Heard> {
@@ -243,12 +245,18 @@ impl Observer {
     }
 
     /// Asks these nodes, all at once.
-    async fn ask_all(&self, nodes: Vec<NodeId>, snapshot: Timestamp, is_hub: bool) -> Answers {
+    async fn ask_all(
+        &self,
+        nodes: Vec<NodeId>,
+        snapshot: Timestamp,
+        is_hub: bool,
+        wait_max: Duration,
+    ) -> Answers {
         let polled_at = is_hub.then(|| self.moment());
         let ask = |node| async move {
             match polled_at {
-                Some(now) => (node, self.poll(node, snapshot, now).await),
-                None => (node, self.ask(node, snapshot).await),
+                Some(now) => (node, self.poll(node, snapshot, now, wait_max).await),
+                None => (node, self.ask(node, snapshot, wait_max).await),
             }
         };
         join_all(nodes.into_iter().map(ask)).await
@@ -271,7 +279,7 @@ impl Observer {
             };
         }
         let silent = self.select(|peer| peer == Peer::Silent);
-        for (node, heard) in self.ask_all(silent, Timestamp::MIN, false).await {
+        for (node, heard) in self.ask_all(silent, Timestamp::MIN, false, ANSWER_WAIT_MAX).await {
             if let Some(Heard { is_near, .. }) = heard {
                 self.peers().insert(node, if is_near { Peer::Near(Timestamp::MAX) } else { Peer::Far });
             }
@@ -284,13 +292,16 @@ impl Observer {
         let near = self.select(|peer| matches!(peer, Peer::Near(_)));
         let hub = self.hub_of(&near);
         let is_hub = hub == Some(self.node);
-        if let Some(hub) = hub.filter(|_| !is_hub)
-            && let Some(heard) = self.ask_hub(hub, &near, proposed).await
-        {
-            let answers = near.into_iter().map(|node| (node, Some(heard)));
-            return (proposed.max(heard.acknowledged), answers.collect());
+        let mut wait_max = ANSWER_WAIT_MAX;
+        if let Some(hub) = hub.filter(|_| !is_hub) {
+            let asked_at = self.monotonic();
+            if let Some(heard) = self.ask_hub(hub, &near, proposed).await {
+                let answers = near.into_iter().map(|node| (node, Some(heard)));
+                return (proposed.max(heard.acknowledged), answers.collect());
+            }
+            wait_max -= self.monotonic().saturating_sub(asked_at).min(hub::HUB_WAIT_MAX);
         }
-        let mut answers = self.ask_all(near, proposed, is_hub).await;
+        let mut answers = self.ask_all(near, proposed, is_hub, wait_max).await;
         let snapshot =
             answers.iter().filter_map(|(_, heard)| *heard).fold(proposed, |ts, h| ts.max(h.acknowledged));
         if snapshot > proposed && !bank::has("raised-snapshot-is-not-announced") {
@@ -300,7 +311,7 @@ impl Observer {
             };
             let behind = answers.extract_if(.., |(_, heard)| heard.is_some_and(is_behind));
             let behind = Vec::from_iter(behind.map(|(node, _)| node));
-            answers.extend(self.ask_all(behind, snapshot, is_hub).await);
+            answers.extend(self.ask_all(behind, snapshot, is_hub, ANSWER_WAIT_MAX).await);
             answers.sort_unstable_by_key(|(node, _)| *node);
         }
         (snapshot, answers)

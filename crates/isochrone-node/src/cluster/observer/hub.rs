@@ -7,7 +7,8 @@
 //! question on, but only to a higher node, so none goes in a circle.
 //!
 //! Invariant OB9: a hub's round stands for a gateway's only if it began after the gateway asked, and has an
-//! answer or a promise from every node that the gateway would have asked. Otherwise the gateway asks them.
+//! answer or a promise from every node that the gateway would have asked. Its snapshot must be at or above
+//! the proposed one. Otherwise the gateway asks the nodes itself.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,7 +27,9 @@ use crate::cluster::calls::Call;
 
 /// With fewer peers to ask, a hub saves too few messages for its additional round trip.
 const HUB_PEERS_MIN: usize = 5;
-/// After a hub has failed to answer, the gateway asks the nodes itself for this long.
+/// The hub's share of a round's wait. The rest is left for asking the nodes directly.
+pub(super) const HUB_WAIT_MAX: Duration = ANSWER_WAIT_MAX.checked_div(2).expect("the divisor is not zero");
+/// After a hub has given no usable answer, the gateway asks the nodes itself for this long.
 const HUB_AVOIDED_FOR: Duration = Duration::from_secs(1);
 /// The pause after a failed revocation. The attempts end with the promise.
 const REVOKE_PAUSE: Duration = Duration::from_millis(50);
@@ -42,7 +45,7 @@ impl Observer {
         lock(&self.promisor).restarted(self.monotonic());
     }
 
-    fn monotonic(&self) -> Duration {
+    pub(super) fn monotonic(&self) -> Duration {
         Duration::from_nanos(self.clock.monotonic_ns())
     }
 
@@ -63,14 +66,19 @@ impl Observer {
     /// The hub's answer, if it stands for all these peers (OB9).
     pub(super) async fn ask_hub(&self, hub: NodeId, near: &[NodeId], proposed: Timestamp) -> Option<Heard> {
         let answer: Option<(Reading, Vec<NodeId>)> =
-            self.call(hub, Call::ObserveRegion(proposed), ANSWER_WAIT_MAX).await;
-        let Some((heard, answered)) = answer.and_then(|(reading, nodes)| Some((self.hear(reading)?, nodes)))
-        else {
+            self.call(hub, Call::ObserveRegion(proposed), HUB_WAIT_MAX).await;
+        let heard = answer.and_then(|(reading, answered)| {
+            let heard = self.hear(reading)?;
+            let has_all = near.iter().all(|node| *node == hub || answered.binary_search(node).is_ok())
+                || bank::has("hub-answers-for-everybody");
+            // OB6: a hub with a slow clock announces less than was proposed.
+            let is_announced = heard.acknowledged >= proposed || bank::has("hub-lowers-the-snapshot");
+            (heard.is_near && has_all && is_announced).then_some(heard)
+        });
+        if heard.is_none() {
             self.rounds().hub_avoided_until = self.monotonic() + HUB_AVOIDED_FOR;
-            return None;
-        };
-        let has_all = near.iter().all(|node| *node == hub || answered.binary_search(node).is_ok());
-        (heard.is_near && (has_all || bank::has("hub-answers-for-everybody"))).then_some(heard)
+        }
+        heard
     }
 
     /// Joins the next round for a gateway. Gives its result, and the peers that it stands for.
@@ -94,7 +102,13 @@ impl Observer {
 
     /// As [`Observer::ask`], unless the node's promise stands for its answer. This node's clock has reached
     /// the snapshot, so a later revocation carries it to the node (OB8).
-    pub(super) async fn poll(&self, node: NodeId, snapshot: Timestamp, now: Moment) -> Option<Heard> {
+    pub(super) async fn poll(
+        &self,
+        node: NodeId,
+        snapshot: Timestamp,
+        now: Moment,
+        wait_max: Duration,
+    ) -> Option<Heard> {
         {
             let mut ledger = lock(&self.ledger);
             if ledger.relies_on(node, now) {
@@ -103,8 +117,7 @@ impl Observer {
             }
             ledger.poll(node, now);
         }
-        let (reading, has_promise): (Reading, bool) =
-            self.call(node, Call::Poll(snapshot), ANSWER_WAIT_MAX).await?;
+        let (reading, has_promise): (Reading, bool) = self.call(node, Call::Poll(snapshot), wait_max).await?;
         let heard = self.hear(reading)?;
         if has_promise && heard.is_near {
             lock(&self.ledger).promised(node);
