@@ -94,5 +94,8 @@ isochrone_base::bugs! {
     "revoker-misses-a-raised-snapshot" [OB6] "a round skips a node to its end, although that has revoked";
     "hub-answers-for-everybody" [CH6] "a gateway counts nodes that have not answered its hub";
     "hub-lowers-the-snapshot" [OB6] "a gateway accepts a round that announced less than it proposed";
+    "unfit-node-stays-the-hub" [OB10] "a node that is out of service polls with its clock";
+    "revocation-spreads-a-bad-clock" [OB10] "a node that is out of service hands out its clock";
+    "hub-stops-with-promises" [OB10] "a hub stops while idle nodes still need it to write";
     "follower-resolves-in-one-job" [TH10] "a follower that is behind resolves all pieces at once";
 }

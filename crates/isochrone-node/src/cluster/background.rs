@@ -45,12 +45,10 @@ impl Cluster {
             self.every(OFTEN, |this| async move { this.drive_merges().await }),
             self.every(OFTEN, |this| async move {
                 if this.version().has(isochrone_base::version::CONCURRENCY) {
-                    let (observer, delayed) = (&this.router.observer, this.mesh.delayed_nodes());
-                    let has_hubs = this.version().has(isochrone_base::version::CLOCK_BOUNDS);
-                    observer.allow_hubs(has_hubs && !delayed.contains(&this.identity.node));
-                    observer.probe(|node| this.is_fenced(node), &delayed).await;
+                    this.router.observer.probe(|node| this.is_fenced(node), &this.mesh.delayed_nodes()).await;
                 }
             }),
+            self.every(OFTEN, |this| async move { this.review_hubs() }),
             Box::pin(self.clone().fence_predecessors()),
             self.every(EXTEND_EVERY, |this| async move { Support(&this).extend().await }),
             self.every(SECOND, |this| async move {

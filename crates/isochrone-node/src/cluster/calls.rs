@@ -322,7 +322,7 @@ impl Cluster {
                 encode(self.router.observer.observe_region(from, proposed).await)
             }
             Call::Poll(snapshot) => encode(self.router.observer.answer_poll(from, snapshot)),
-            Call::Revoke => encode(self.router.observer.answer_revocation(from)),
+            Call::Revoke => encode(self.router.observer.answer_revocation(from, self.clocks.fault())),
             Call::AdoptLocks(key, locks) => {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))

@@ -261,17 +261,22 @@ impl Cluster {
     /// From now on this node leads nothing that others can.
     pub(super) async fn drain(&self) {
         self.liveness.set_draining(true);
+        self.review_hubs();
         self.give_away_if_unfit().await;
     }
 
-    /// Before a stop: gives every leadership away that others can take, within bounds.
+    /// Before a stop: gives every leadership away that others can take, and retires as a hub, within bounds.
     pub fn give_all_away(&self, wait_max: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.liveness.set_draining(true);
+            self.review_hubs();
             let given = async {
                 while self.led() > 0 && self.live().len() > 1 {
                     self.exchange_news().await;
                     self.give_away_if_unfit().await;
+                    self.env.timer.sleep(GIVE_AWAY_PAUSE).await;
+                }
+                while self.router.observer.awaits_revocations() {
                     self.env.timer.sleep(GIVE_AWAY_PAUSE).await;
                 }
             };

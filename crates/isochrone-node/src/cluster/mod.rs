@@ -389,6 +389,7 @@ impl Cluster {
     fn judge_clock(&self) {
         if self.clocks.judge() {
             self.local.shards().clock_is_set();
+            self.review_hubs();
         }
         if let Some(gateway) = self.liveness.gateway().filter(|_| self.clocks.is_out()) {
             gateway.lease_changed();

@@ -24,7 +24,6 @@ mod promises;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -119,7 +118,8 @@ pub struct Observer {
     started_ns: u64,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     rounds: Mutex<Rounds>,
-    allows_hubs: AtomicBool,
+    /// The nodes that are fit to be hubs.
+    hubs: Mutex<BTreeSet<NodeId>>,
     ledger: Mutex<Ledger>,
     promisor: Mutex<Promisor>,
     /// Held by the write that revokes this node's promise.
@@ -145,7 +145,7 @@ impl Observer {
             timer,
             peers: Mutex::default(),
             rounds: Mutex::default(),
-            allows_hubs: AtomicBool::new(false),
+            hubs: Mutex::default(),
             ledger: Mutex::default(),
             promisor: Mutex::default(),
             revocation: Default::default(),

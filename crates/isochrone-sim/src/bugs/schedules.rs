@@ -194,6 +194,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("overtaken-promise-counts", hubs::revocation_overtakes_its_promise),
     ("revoker-misses-a-raised-snapshot", hubs::revocation_during_a_round),
     ("hub-answers-for-everybody", hubs::hub_misses_a_node),
+    ("unfit-node-stays-the-hub", hubs::hub_with_a_bad_clock),
+    ("hub-stops-with-promises", hubs::hub_stops),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
     ("index-read-trusts-locks", index_reads::after_a_lost_lock),
     ("refilled-key-keeps-its-entries", index_reads::after_a_refill),

@@ -1,4 +1,4 @@
-//! Snapshots in a region that is large enough for a hub (OB7 to OB9), and what they cost.
+//! Snapshots in a region that is large enough for a hub (OB7 to OB10), and what they cost.
 
 use std::time::Duration;
 
@@ -12,6 +12,8 @@ use super::calls::Action::{self, FailAnswer, Hold, HoldAnswer, Pass};
 use super::calls::request;
 use super::{Part, Stage, account_key, bytes, ledger_key};
 use crate::Options;
+use crate::life::EPOCH_US;
+use crate::time::sleep;
 
 const LEADER: NodeId = NodeId(1);
 const FOLLOWERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
@@ -231,6 +233,57 @@ pub fn reader_beside_a_dead_hub(seed: u64) -> Result<(), String> {
         stage.wait(1_130 * MS)?;
     }
     Ok(())
+}
+
+/// A region with equal clocks, after some snapshots.
+fn idle_region(seed: u64, nodes: u32) -> Result<Stage, String> {
+    let mut stage =
+        Stage::open_with(Options { nodes, ..Options::quiet(seed) }, false, &vec![0; nodes as usize])?;
+    stage.set("moves_per_node", "0")?;
+    stage.settle_on(&account_key(0), [LEADER, FOLLOWERS[0], FOLLOWERS[1]], LEADER)?;
+    stage.wait(1_130 * MS)?;
+    stage.commit_at(WRITER, 0)?;
+    stage.collect_promises()?;
+    Ok(stage)
+}
+
+/// The hub's clock runs away, in steps that are too small for leaps (H6).
+pub fn hub_with_a_bad_clock(seed: u64) -> Result<(), String> {
+    let mut stage = idle_region(seed, HUB.0)?;
+    // So far that its news stay refused. They would carry its last timestamp, and warn the gateway.
+    for step in 1..=15 {
+        stage.world.skew(HUB).set_for(EPOCH_US + stage.now().as_micros() as u64, step * 200_000, 60_000 * MS);
+        stage.node(HUB).ok_or("a node is down")?.clock.now();
+    }
+    let is_out = |stage: &Stage| stage.node(HUB).is_some_and(|hub| hub.cluster.clocks().is_out());
+    stage.until(3_000 * MS, "the hub is out of service", is_out)?;
+    // What it has spread before it could know is past by then.
+    stage.wait(410 * MS)?;
+    stage.collect_promises()?;
+    let clock = &stage.node(WRITER).ok_or("a node is down")?.clock;
+    match clock.last().micros().saturating_sub(clock.physical().micros()) / 1_000 {
+        ahead_ms @ 200.. => Err(format!("OB10: a good clock was driven {ahead_ms} ms ahead")),
+        _ => Ok(()),
+    }
+}
+
+/// The hub stops cleanly while snapshots go on. An idle node writes right afterwards.
+pub fn hub_stops(seed: u64) -> Result<(), String> {
+    let mut stage = idle_region(seed, HUB.0)?;
+    stage.spawn(READER, |node| async move {
+        while node.clock.is_set() {
+            observed(&node).await;
+            sleep(10 * MS).await;
+        }
+    });
+    stage.play(HUB, "the hub drains", |node| async move { node.cluster.give_all_away(3_000 * MS).await })?;
+    stage.kill(HUB);
+    let began = stage.now();
+    stage.commit_at(WRITER, 1)?;
+    match stage.now().saturating_sub(began) {
+        took if took > 200 * MS => Err(format!("OB10: a write took {took:?} after the hub's stop")),
+        _ => stage.check_is_seen(1),
+    }
 }
 
 /// The clients of a measurement. Each has a node to itself, and runs transactions of two reads.

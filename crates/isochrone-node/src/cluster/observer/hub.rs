@@ -3,26 +3,31 @@
 //!     gateways ── ObserveRegion ──▶ hub ── Poll ──▶ nodes that have written lately
 //!                                    ▲─── Revoke ── an idle node, before it writes
 //!
-//! Each gateway takes the highest node that it would ask as its hub. They need not agree. A hub may pass the
-//! question on, but only to a higher node, so none goes in a circle.
+//! Each gateway takes the highest fit node that it would ask as its hub. They need not agree. A hub may pass
+//! the question on, but only to a higher node, so none goes in a circle. An unfit gateway asks all nodes.
 //!
-//! Invariant OB9: a hub's round stands for a gateway's only if it began after the gateway asked, and has an
-//! answer or a promise from every node that the gateway would have asked. Its snapshot must be at or above
-//! the proposed one. Otherwise the gateway asks the nodes itself.
+//! Invariants
+//!   OB9  A hub's round stands for a gateway's only if it began after the gateway asked, and has an answer or a
+//!        promise from every node that the gateway would have asked. Its snapshot must be at or above the
+//!        proposed one. Otherwise the gateway asks the nodes itself.
+//!   OB10 A node that drains, is delayed, or has a faulty clock or disk, refuses to be a hub. It answers
+//!        revocations unless its clock is faulty. Before a clean stop it lets its promises run out.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
+use isochrone_base::version::CLOCK_BOUNDS;
 use isochrone_base::{NodeId, Timestamp, bank};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
+use isochrone_placement::Health;
 use isochrone_shard::wire::Request;
 use isochrone_txn::gate::{self, WriteGate, Writing};
 
 use super::promises::{Moment, Promise};
 use super::{ANSWER_WAIT_MAX, Heard, Observer, Reading};
+use crate::cluster::Cluster;
 use crate::cluster::calls::Call;
 
 /// With fewer peers to ask, a hub saves too few messages for its additional round trip.
@@ -34,10 +39,27 @@ const HUB_AVOIDED_FOR: Duration = Duration::from_secs(1);
 /// The pause after a failed revocation. The attempts end with the promise.
 const REVOKE_PAUSE: Duration = Duration::from_millis(50);
 
+impl Cluster {
+    /// Tells the observer which nodes may be hubs (OB10). To be called often, and when this node turns unfit.
+    pub(in crate::cluster) fn review_hubs(&self) {
+        if !self.version().has(CLOCK_BOUNDS) {
+            return;
+        }
+        let node = self.identity.node;
+        let is_fit = self.health() == Health::Live && !self.mesh.delayed_nodes().contains(&node)
+            || bank::has("unfit-node-stays-the-hub");
+        self.router.observer.allow_hubs(self.fit_others().into_iter().chain(is_fit.then_some(node)));
+    }
+}
+
 impl Observer {
-    /// Whether rounds may go through a hub. They need cluster version 4, and a delayed node is no hub.
-    pub(in crate::cluster) fn allow_hubs(&self, are_allowed: bool) {
-        self.allows_hubs.store(are_allowed, Ordering::Relaxed);
+    pub(super) fn allow_hubs(&self, fit: impl Iterator<Item = NodeId>) {
+        *lock(&self.hubs) = fit.collect();
+    }
+
+    /// Would some node's next write wait if this one stopped now?
+    pub(in crate::cluster) fn awaits_revocations(&self) -> bool {
+        lock(&self.ledger).binds_any(self.monotonic()) && !bank::has("hub-stops-with-promises")
     }
 
     /// To be called at the start of a node that is not alone (OB7).
@@ -57,10 +79,12 @@ impl Observer {
 
     /// The hub of a round over these peers. It may be this node.
     pub(super) fn hub_of(&self, near: &[NodeId]) -> Option<NodeId> {
-        let has_hub = near.len() >= HUB_PEERS_MIN
-            && self.allows_hubs.load(Ordering::Relaxed)
-            && self.rounds().hub_avoided_until <= self.monotonic();
-        has_hub.then(|| near.iter().copied().fold(self.node, NodeId::max))
+        if near.len() < HUB_PEERS_MIN || self.monotonic() < self.rounds().hub_avoided_until {
+            return None;
+        }
+        let hubs = lock(&self.hubs);
+        let fit = near.iter().copied().filter(|node| hubs.contains(node));
+        hubs.contains(&self.node).then(|| fit.fold(self.node, NodeId::max))
     }
 
     /// The hub's answer, if it stands for all these peers (OB9).
@@ -89,6 +113,9 @@ impl Observer {
     ) -> Result<(Reading, Vec<NodeId>), Error> {
         self.know([from]);
         self.check_started()?;
+        if !lock(&self.hubs).contains(&self.node) {
+            return Err(Error::Unavailable("this node is not fit to be a hub".into()));
+        }
         self.raise_clock(proposed);
         let (observation, answered) = self.join_round().await;
         let reading = Reading {
@@ -144,8 +171,15 @@ impl Observer {
     }
 
     /// Ends a node's promise. Gives a timestamp at or above every snapshot that has relied on it.
-    pub(in crate::cluster) fn answer_revocation(&self, from: NodeId) -> Result<Timestamp, Error> {
+    pub(in crate::cluster) fn answer_revocation(
+        &self,
+        from: NodeId,
+        clock_fault: Option<String>,
+    ) -> Result<Timestamp, Error> {
         lock(&self.ledger).revoke(from);
+        if let Some(why) = clock_fault.filter(|_| !bank::has("revocation-spreads-a-bad-clock")) {
+            return Err(Error::Unavailable(why));
+        }
         self.check_started().map(|()| self.clock.now())
     }
 

@@ -130,6 +130,11 @@ impl Ledger {
         }
     }
 
+    /// May a promise still bind its node? Any poll counts, because its answer may be late or lost.
+    pub fn binds_any(&self, now: Duration) -> bool {
+        self.0.values().any(|poll| now < poll.sent.monotonic + BINDS_FOR)
+    }
+
     pub fn relies_on(&self, node: NodeId, now: Moment) -> bool {
         let Some(Poll { sent, has_promise: true }) = self.0.get(&node) else { return false };
         let mut age = now.monotonic.saturating_sub(sent.monotonic);

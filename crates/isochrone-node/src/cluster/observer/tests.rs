@@ -73,7 +73,7 @@ impl Region {
         let region = Arc::new(Region { time, fault, asked: Mutex::default() });
         let observer = Observer::new(node, &Locality::default(), clock, region.clone(), Arc::new(NoWait));
         observer.peers().extend(nodes().filter(|n| *n != node).map(|n| (n, Peer::Near(Timestamp::MAX))));
-        observer.allow_hubs(true);
+        observer.allow_hubs(nodes());
         region.time.advance(UNCERTAINTY);
         (region, observer)
     }
@@ -118,4 +118,23 @@ fn a_silent_node_costs_one_wait() {
         assert_eq!(gateway.monotonic(), began + ANSWER_WAIT_MAX);
         assert_eq!(gateway.select(|peer| peer == Peer::Silent), [silent]);
     }
+}
+
+#[test]
+fn a_gateway_skips_an_unfit_hub() {
+    let (region, gateway) = Region::around(GATEWAY, Fault::None);
+    gateway.allow_hubs(nodes().filter(|node| *node != HUB));
+    assert_eq!(region.round(&gateway), [6]);
+}
+
+#[test]
+fn an_unfit_hub_answers_only_revocations_and_only_with_a_good_clock() {
+    bank::assert_finds("revocation-spreads-a-bad-clock", || {
+        let (region, hub) = Region::around(HUB, Fault::None);
+        hub.allow_hubs(nodes().filter(|node| *node != HUB));
+        assert!(hub.observe_region(GATEWAY, Timestamp::MIN).now_or_never().unwrap().is_err());
+        assert_eq!(region.round(&hub), [1, 2, 3, 4, 5, 6]);
+        assert!(hub.answer_revocation(GATEWAY, None).is_ok());
+        assert!(hub.answer_revocation(GATEWAY, Some("its clock is ahead".into())).is_err());
+    });
 }
