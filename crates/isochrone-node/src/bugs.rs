@@ -97,5 +97,6 @@ isochrone_base::bugs! {
     "unfit-node-stays-the-hub" [OB10] "a node that is out of service polls with its clock";
     "revocation-spreads-a-bad-clock" [OB10] "a node that is out of service hands out its clock";
     "hub-stops-with-promises" [OB10] "a hub stops while idle nodes still need it to write";
+    "promise-leaves-no-flag" [OB8] "a restarted node does not know that it may have promised";
     "follower-resolves-in-one-job" [TH10] "a follower that is behind resolves all pieces at once";
 }

@@ -268,6 +268,8 @@ pub enum Flag {
     Grown,
     /// A node that began among others is alone.
     Alone,
+    /// The node may have given promises to a hub (OB7). It stays.
+    Promised,
 }
 
 impl Flag {
@@ -278,6 +280,7 @@ impl Flag {
             Flag::Damaged => "isochrone.damaged",
             Flag::Grown => "isochrone.grown",
             Flag::Alone => "isochrone.alone",
+            Flag::Promised => "isochrone.promised",
         })
     }
 }

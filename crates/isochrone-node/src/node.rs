@@ -274,7 +274,7 @@ impl Node {
         let mesh = Arc::new(Mesh::new(id, &locality, network, env.clone(), engine.version().clone()));
         let network: Arc<dyn Network> = mesh.network.clone();
         let observer = Observer::new(id, &locality, clock.clone(), network.clone(), env.timer.clone());
-        if !alone {
+        if !alone && datadir::has_flag(&env, &dir, Flag::Promised)? {
             observer.keep_earlier_promises();
         }
         observer.know(identity.voters.iter().copied().chain(network.peers().into_iter().map(|p| p.node)));

@@ -49,6 +49,10 @@ impl Cluster {
                 }
             }),
             self.every(OFTEN, |this| async move { this.review_hubs() }),
+            self.every(
+                OFTEN,
+                |this| async move { _ = tried("enabling promises", this.enable_promises().await) },
+            ),
             Box::pin(self.clone().fence_predecessors()),
             self.every(EXTEND_EVERY, |this| async move { Support(&this).extend().await }),
             self.every(SECOND, |this| async move {

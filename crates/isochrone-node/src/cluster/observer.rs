@@ -24,6 +24,7 @@ mod promises;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -121,6 +122,8 @@ pub struct Observer {
     /// The nodes that are fit to be hubs.
     hubs: Mutex<BTreeSet<NodeId>>,
     ledger: Mutex<Ledger>,
+    /// The node's directory has the flag that makes a later process keep its promises.
+    may_promise: AtomicBool,
     promisor: Mutex<Promisor>,
     /// Held by the write that revokes this node's promise.
     revocation: tokio::sync::Mutex<()>,
@@ -147,6 +150,7 @@ impl Observer {
             rounds: Mutex::default(),
             hubs: Mutex::default(),
             ledger: Mutex::default(),
+            may_promise: AtomicBool::new(false),
             promisor: Mutex::default(),
             revocation: Default::default(),
         })

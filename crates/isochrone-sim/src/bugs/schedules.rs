@@ -196,6 +196,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("hub-answers-for-everybody", hubs::hub_misses_a_node),
     ("unfit-node-stays-the-hub", hubs::hub_with_a_bad_clock),
     ("hub-stops-with-promises", hubs::hub_stops),
+    ("promise-leaves-no-flag", hubs::idle_node_restarts),
     ("wait-graph-lacks-rows", sessions::deadlock_of_three_kinds),
     ("index-read-trusts-locks", index_reads::after_a_lost_lock),
     ("refilled-key-keeps-its-entries", index_reads::after_a_refill),

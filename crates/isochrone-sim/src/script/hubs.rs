@@ -286,6 +286,27 @@ pub fn hub_stops(seed: u64) -> Result<(), String> {
     }
 }
 
+/// Restarts an idle node. Gives its uptime at the end of its first write.
+pub fn first_write_after_a_restart(seed: u64, nodes: u32) -> Result<Duration, String> {
+    let mut stage = idle_region(seed, nodes)?;
+    stage.kill(WRITER);
+    stage.wait(10 * MS)?;
+    stage.restart(WRITER);
+    let is_back = |stage: &Stage| stage.node(WRITER).is_some_and(|node| node.clock.is_set());
+    stage.until(10_000 * MS, "the node is back", is_back)?;
+    stage.commit_at(WRITER, 1)?;
+    let clock = &stage.node(WRITER).ok_or("a node is down")?.clock;
+    Ok(Duration::from_micros(clock.elapsed_us(clock.monotonic_ns())))
+}
+
+/// A node restarts right after its promise.
+pub fn idle_node_restarts(seed: u64) -> Result<(), String> {
+    match first_write_after_a_restart(seed, HUB.0)? {
+        uptime if uptime < 1_000 * MS => Err(format!("OB8: a node wrote {uptime:?} after its start")),
+        _ => Ok(()),
+    }
+}
+
 /// The clients of a measurement. Each has a node to itself, and runs transactions of two reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {

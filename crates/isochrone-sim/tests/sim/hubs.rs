@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use isochrone_sim::script::half_failures::faulty_hub;
-use isochrone_sim::script::hubs::{Load, messages, reader_beside_a_dead_hub};
+use isochrone_sim::script::hubs::{Load, first_write_after_a_restart, messages, reader_beside_a_dead_hub};
 use isochrone_sim::{Fault, Options, Workload, run};
 
 use crate::{seeds, soak_seeds};
@@ -29,6 +29,12 @@ fn transactions_cost_the_same_on_twenty_nodes() {
 #[ignore = "soak: a hundred nodes"]
 fn transactions_cost_the_same_on_a_hundred_nodes() {
     costs_as_on_nine_nodes(100);
+}
+
+#[test]
+fn a_node_of_a_small_region_writes_as_soon_as_it_has_started() {
+    let uptime = first_write_after_a_restart(1, 5).unwrap();
+    assert!(uptime.as_millis() < 400, "{uptime:?}");
 }
 
 #[test]

@@ -169,7 +169,7 @@ impl Cluster {
         Ok(())
     }
 
-    async fn set_flags(&self, flags: &'static [Flag]) -> Result<(), Error> {
+    pub(super) async fn set_flags(&self, flags: &'static [Flag]) -> Result<(), Error> {
         let (env, dir) = (self.env.clone(), self.healing.dir.clone());
         on_disk(move || flags.iter().try_for_each(|flag| datadir::set_flag(&env, &dir, *flag, true))).await
     }

@@ -14,6 +14,7 @@
 //!        revocations unless its clock is faulty. Before a clean stop it lets its promises run out.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
@@ -26,9 +27,10 @@ use isochrone_shard::wire::Request;
 use isochrone_txn::gate::{self, WriteGate, Writing};
 
 use super::promises::{Moment, Promise};
-use super::{ANSWER_WAIT_MAX, Heard, Observer, Reading};
+use super::{ANSWER_WAIT_MAX, Heard, Observer, Peer, Reading};
 use crate::cluster::Cluster;
 use crate::cluster::calls::Call;
+use crate::datadir::Flag;
 
 /// With fewer peers to ask, a hub saves too few messages for its additional round trip.
 const HUB_PEERS_MIN: usize = 5;
@@ -50,6 +52,21 @@ impl Cluster {
             || bank::has("unfit-node-stays-the-hub");
         self.router.observer.allow_hubs(self.fit_others().into_iter().chain(is_fit.then_some(node)));
     }
+
+    /// Lets this node give promises, once its region is large enough for a hub.
+    pub(in crate::cluster) async fn enable_promises(&self) -> Result<(), Error> {
+        let observer = &self.router.observer;
+        if !observer.may_promise.load(Ordering::Acquire)
+            && self.version().has(CLOCK_BOUNDS)
+            && observer.select(|peer| matches!(peer, Peer::Near(_))).len() >= HUB_PEERS_MIN
+        {
+            if !bank::has("promise-leaves-no-flag") {
+                self.set_flags(&[Flag::Promised]).await?;
+            }
+            observer.may_promise.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
 }
 
 impl Observer {
@@ -62,7 +79,7 @@ impl Observer {
         lock(&self.ledger).binds_any(self.monotonic()) && !bank::has("hub-stops-with-promises")
     }
 
-    /// To be called at the start of a node that is not alone (OB7).
+    /// To be called at the start of a node that has [`Flag::Promised`] (OB7).
     pub(crate) fn keep_earlier_promises(&self) {
         lock(&self.promisor).restarted(self.monotonic());
     }
@@ -158,7 +175,7 @@ impl Observer {
         hub: NodeId,
         snapshot: Timestamp,
     ) -> Result<(Reading, bool), Error> {
-        let has_promise = !self.is_delayed(hub) && {
+        let has_promise = self.may_promise.load(Ordering::Acquire) && !self.is_delayed(hub) && {
             let mut promisor = lock(&self.promisor);
             promisor.count_poll() && promisor.promise(hub, self.monotonic())
         };

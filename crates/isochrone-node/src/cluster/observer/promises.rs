@@ -8,8 +8,10 @@
 //!
 //! Invariants
 //!   OB7  While a hub relies on a node's promise, that node has not written since the answer that carried it.
-//!        This holds across the node's restart.
 //!   OB8  When the node writes again, its clock has reached every snapshot that relied on the promise.
+//!
+//! Both hold across a restart. A node sets a flag in its directory before its first promise, and a process
+//! that finds the flag starts as if it had just promised.
 //!
 //! How it fails: if a revocation gets no answer, writes wait until the promise has run out. Only then do the
 //! invariants rest on clocks: OB7 on their rates, as a leader's lease does, and OB8 on their offsets too.
@@ -28,12 +30,9 @@ use crate::cluster::UNCERTAINTY;
 const IDLE_POLLS: u32 = 6;
 /// A hub relies on a promise for this long after it has sent the poll.
 const RELIED_ON_FOR: Duration = Duration::from_millis(400);
-/// A node writes nothing for this long after its start, because its earlier process may have promised.
-const START_WAIT: Duration = Duration::from_millis(500);
 /// A promise that is not revoked binds for this long. By then the node's clock has passed the snapshots.
 const BINDS_FOR: Duration = Duration::from_secs(1);
 // The rates of two monotonic clocks may differ by a fifth.
-const _: () = assert!(RELIED_ON_FOR.as_millis() * 5 <= START_WAIT.as_millis() * 4);
 const _: () = assert!((RELIED_ON_FOR.as_millis() + UNCERTAINTY.as_millis()) * 5 <= BINDS_FOR.as_millis() * 4);
 
 /// What keeps a node from writing.
@@ -55,10 +54,10 @@ pub(super) struct Promisor {
 }
 
 impl Promisor {
-    /// The node has just started, and has peers.
+    /// The node has just started. Its earlier process may have promised a moment ago.
     pub fn restarted(&mut self, now: Duration) {
         if !bank::has("restart-forgets-the-promise") {
-            self.promise = Some(Promise { hub: None, until: now + START_WAIT });
+            self.promise = Some(Promise { hub: None, until: now + BINDS_FOR });
         }
     }
 
@@ -166,8 +165,8 @@ mod tests {
         bank::assert_finds("restart-forgets-the-promise", || {
             let mut node = Promisor::default();
             node.restarted(Duration::ZERO);
-            assert!(node.binding(|| RELIED_ON_FOR).is_some());
-            assert!(node.binding(|| START_WAIT).is_none());
+            assert!(node.binding(|| (RELIED_ON_FOR + UNCERTAINTY) * 5 / 4).is_some());
+            assert!(node.binding(|| BINDS_FOR).is_none());
         });
     }
 

@@ -138,3 +138,12 @@ fn an_unfit_hub_answers_only_revocations_and_only_with_a_good_clock() {
         assert!(hub.answer_revocation(GATEWAY, Some("its clock is ahead".into())).is_err());
     });
 }
+
+#[test]
+fn no_promise_precedes_the_flag() {
+    let (_, node) = Region::around(GATEWAY, Fault::None);
+    let promises = || (0..20).any(|_| node.answer_poll(HUB, Timestamp::MIN).unwrap().1);
+    assert!(!promises());
+    node.may_promise.store(true, std::sync::atomic::Ordering::Release);
+    assert!(promises());
+}
