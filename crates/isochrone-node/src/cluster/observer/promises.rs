@@ -1,6 +1,6 @@
 //! An idle node promises its hub to write nothing without notice. The hub then reuses its last answer.
 //!
-//!     writing ── six polls without a write ──▶ promised ── a write comes ──▶ revoking
+//!     writing ── two polls without a write ──▶ promised ── a write comes ──▶ revoking
 //!        ▲──────────────── the hub's clock arrives, or the promise runs out ────┘
 //!
 //! A node *writes* while it coordinates or recovers a commit, or serves a request that may give a piece's
@@ -25,9 +25,11 @@ use isochrone_txn::gate::Writing;
 
 use crate::cluster::UNCERTAINTY;
 
-/// A node promises at this poll in a row that finds no write. More would cost messages after each write, and
-/// fewer would make more writes wait for a revocation.
-const IDLE_POLLS: u32 = 6;
+/// A node promises at this poll in a row that finds no write. The first reports the last write, and cannot be
+/// saved. Each further one costs a call: two messages, and a round trip for those who wait. A promise rides on
+/// an answer, and its revocation costs one call too. So the node promises when one poll has been wasted. No
+/// pause between writes then costs more than twice the calls that knowing its length would.
+const IDLE_POLLS: u32 = 2;
 /// A hub relies on a promise for this long after it has sent the poll.
 const RELIED_ON_FOR: Duration = Duration::from_millis(400);
 /// A promise that is not revoked binds for this long. By then the node's clock has passed the snapshots.
@@ -158,6 +160,16 @@ mod tests {
             assert!((1..IDLE_POLLS).all(|_| !node.count_poll()));
         }
         assert!(node.count_poll());
+    }
+
+    #[test]
+    fn no_pause_costs_more_than_twice_the_fewest_calls() {
+        for rounds in 1..20 {
+            let mut node = Promisor::default();
+            // Beyond the first poll: the wasted ones, and the revocation.
+            let calls = (0..rounds).find(|_| node.count_poll()).map_or(rounds - 1, |wasted| wasted + 1);
+            assert!(calls <= 2 * (rounds - 1).min(1), "{calls} calls in {rounds} rounds");
+        }
     }
 
     #[test]
