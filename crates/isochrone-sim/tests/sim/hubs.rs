@@ -43,6 +43,11 @@ fn snapshots_do_not_move_after_the_hub_has_died() {
 }
 
 #[test]
+fn a_dead_hub_keeps_the_rule_for_half_failures() {
+    faulty_hub(0).unwrap();
+}
+
+#[test]
 #[ignore = "soak: minutes of virtual time"]
 fn a_faulty_hub_keeps_the_rule_for_half_failures() {
     for seed in soak_seeds(0, 5) {
