@@ -7,8 +7,8 @@
 //! the question on, but only to a higher node, so none goes in a circle. An unfit gateway asks all nodes.
 //!
 //! Invariants
-//!   OB9  A hub's round stands for a gateway's only if it began after the gateway asked, and has an answer or a
-//!        promise from every node that the gateway would have asked. Its snapshot must be at or above the
+//!   OB9  A hub's round stands for a gateway's only if it began after the gateway asked, and has an answer or
+//!        a promise from every node that the gateway would have asked. Its snapshot must be at or above the
 //!        proposed one. Otherwise the gateway asks the nodes itself.
 //!   OB10 A node that drains, is delayed, or has a faulty clock or disk, refuses to be a hub. It answers
 //!        revocations unless its clock is faulty. Before a clean stop it lets its promises run out.

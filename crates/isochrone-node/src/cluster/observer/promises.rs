@@ -26,9 +26,9 @@ use isochrone_txn::gate::Writing;
 use crate::cluster::UNCERTAINTY;
 
 /// A node promises at this poll in a row that finds no write. The first reports the last write, and cannot be
-/// saved. Each further one costs a call: two messages, and a round trip for those who wait. A promise rides on
-/// an answer, and its revocation costs one call too. So the node promises when one poll has been wasted. No
-/// pause between writes then costs more than twice the calls that knowing its length would.
+/// saved. Each further one costs a call: two messages, and a round trip for those who wait. A promise rides
+/// on an answer, and its revocation costs one call too. So the node promises when one poll has been wasted.
+/// No pause between writes then costs more than twice the calls that knowing its length would.
 const IDLE_POLLS: u32 = 2;
 /// A hub relies on a promise for this long after it has sent the poll.
 const RELIED_ON_FOR: Duration = Duration::from_millis(400);
