@@ -24,6 +24,8 @@ const TABLES_MAX: usize = 2;
 pub(super) struct Rows {
     rows: BTreeMap<Tag, Vec<Holder>>,
     entries: usize,
+    /// An entry that each lease has or once had. So a refusal or a repeated eviction visits no other rows.
+    leases: BTreeMap<Lease, Entry>,
 }
 
 impl Rows {
@@ -32,6 +34,7 @@ impl Rows {
         for (tag, holder) in entries {
             rows.rows.entry(tag).or_default().push(holder);
             rows.entries += 1;
+            rows.leases.entry(holder.lease()).or_insert((tag, holder));
         }
         rows
     }
@@ -82,7 +85,7 @@ impl Rows {
         let in_the_way = one_of_each_lease(holding.chain(earlier.filter(|_| !passes)).map(|h| (tag, *h)));
         let grows = mine.is_none() && (queues || in_the_way.is_empty());
         if grows && (row.len() >= HOLDERS_MAX || self.entries >= ENTRIES_MAX) {
-            return Answer::Full(one_of_each_lease(self.entries()));
+            return Answer::Full(self.leases.values().copied().collect());
         }
         self.put((tag, me.after_request(in_the_way.is_empty(), queues)));
         Answer::Entries(in_the_way)
@@ -90,6 +93,7 @@ impl Rows {
 
     /// A waiter that asks again keeps its place.
     fn put(&mut self, (tag, me): Entry) {
+        self.leases.insert(me.lease(), (tag, me));
         self.change(tag, |row| {
             if !row.contains(&me) {
                 row.retain(|h| !h.is_same_session(&me));
@@ -99,8 +103,14 @@ impl Rows {
     }
 
     fn evict(&mut self, ended: &[Lease]) {
-        if !ended.is_empty() {
-            *self = Rows::new(self.entries().filter(|(_, h)| !ended.contains(&h.lease())).collect());
+        if ended.iter().any(|lease| self.leases.contains_key(lease)) {
+            self.leases.retain(|lease, _| !ended.contains(lease));
+            self.entries = 0;
+            self.rows.retain(|_, row| {
+                row.retain(|h| !ended.contains(&h.lease()));
+                self.entries += row.len();
+                !row.is_empty()
+            });
         }
     }
 
@@ -211,6 +221,17 @@ mod tests {
         assert_eq!(rows.apply(&acquire(vec![(NodeId(1), 1)])), Answer::Entries(vec![]));
         rows.apply(&Operation::Release(vec![entry(ENTRIES_MAX, 2, 0, 0)]));
         assert_eq!((rows.entries, rows.rows.len()), (0, 0));
+    }
+
+    #[test]
+    fn a_lease_is_evicted_again_only_after_a_late_request() {
+        let (mut rows, ended) = (Rows::new(vec![entry(1, 1, 2, 0), entry(1, 2, 2, 0)]), [(NodeId(1), 1)]);
+        for _ in 0..2 {
+            rows.evict(&ended);
+            assert_eq!(Vec::from_iter(rows.entries()), [entry(1, 2, 2, 0)]);
+            assert_eq!((rows.entries, rows.rows.len(), rows.leases.len()), (1, 1, 1));
+            rows.put(entry(2, 1, 1, 0));
+        }
     }
 
     #[test]
