@@ -75,8 +75,9 @@ use self::waiters::{Waiter, Waiting};
 pub const LOCKS_MAX: usize = 10_000;
 /// Sessions that may hold one lock or wait for it; one more is refused with 53200.
 pub const HOLDERS_MAX: usize = 10_000;
-/// Holders and waiters of all locks in the cluster; one more is refused with 53200.
-pub const ENTRIES_MAX: usize = 100_000;
+/// Holders and waiters of all locks in the cluster; one more is refused with 53200. At 48 bytes or less for
+/// each, they fit into one message.
+pub const ENTRIES_MAX: usize = 1_000_000;
 /// Longest wait for a lock, when `lock_timeout` says nothing.
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// The first and the longest pause between two looks at a lock that somebody else holds. Who gives one back

@@ -32,7 +32,7 @@ impl Rows {
     pub fn new(entries: Vec<Entry>) -> Rows {
         let mut rows = Rows::default();
         for (tag, holder) in entries {
-            rows.rows.entry(tag).or_default().push(holder);
+            rows.row_mut(tag).push(holder);
             rows.entries += 1;
             rows.leases.entry(holder.lease()).or_insert((tag, holder));
         }
@@ -41,6 +41,11 @@ impl Rows {
 
     pub fn row(&self, tag: Tag) -> &[Holder] {
         self.rows.get(&tag).map_or(&[], Vec::as_slice)
+    }
+
+    /// Most rows never have a second entry.
+    fn row_mut(&mut self, tag: Tag) -> &mut Vec<Holder> {
+        self.rows.entry(tag).or_insert_with(|| Vec::with_capacity(1))
     }
 
     fn entries(&self) -> impl Iterator<Item = Entry> {
@@ -115,12 +120,13 @@ impl Rows {
     }
 
     fn change(&mut self, tag: Tag, change: impl FnOnce(&mut Vec<Holder>)) {
-        let row = self.rows.entry(tag).or_default();
-        self.entries -= row.len();
+        let row = self.row_mut(tag);
+        let before = row.len();
         change(row);
         row.retain(|h| h.modes | h.wants != 0);
-        self.entries += row.len();
-        if row.is_empty() {
+        let after = row.len();
+        self.entries = self.entries - before + after;
+        if after == 0 {
             self.rows.remove(&tag);
         }
     }

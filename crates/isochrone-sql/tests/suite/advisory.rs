@@ -338,3 +338,19 @@ async fn waiters_keep_their_order_when_the_primary_is_lost() {
         holder = tokio::time::timeout(Duration::from_millis(50), waiter).await.unwrap().unwrap().0;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn many_full_sessions_keep_their_locks_when_the_primary_is_lost() {
+    let cluster = super::cluster_sessions::Cluster::new();
+    assert!(is_free(&mut cluster.client(0).await, "1").await);
+    let mut holders = Vec::new();
+    for n in 0..11 {
+        let mut holder = cluster.client(1).await;
+        holder.ok(&format!("select count(pg_advisory_lock({n}, g)) from generate_series(1, 10000) g")).await;
+        holders.push(holder);
+    }
+    cluster.stores[0].set_reachable(false);
+    let mut other = cluster.client(2).await;
+    assert!(!is_free(&mut other, "0, 1").await && !is_free(&mut other, "10, 10000").await);
+    assert!(is_free(&mut other, "11, 1").await);
+}
