@@ -33,12 +33,22 @@ pub const PLACEMENT: [u8; 2] = [SYSTEM, b'w'];
 pub const NODE: [u8; 2] = [SYSTEM, b'n'];
 /// Prefix of who builds an index, by table oid and index id.
 pub const BUILD: [u8; 2] = [SYSTEM, b'b'];
+/// Prefix of the counters of sequences, by oid.
+pub const SEQUENCE_COUNTER: [u8; 5] = [SYSTEM, b'c', b's', b'e', b'q'];
+/// Prefix of the leases of sequences' owners.
+pub const SEQUENCE_OWNER: [u8; 2] = [SYSTEM, b'o'];
+/// Prefix of notifications.
+pub const NOTIFICATION: [u8; 2] = [SYSTEM, b'q'];
+/// The id of the catalog's table that holds the states of sequences.
+pub const SEQUENCE_STATES: u32 = 3;
 /// Table ids from here on are the users'.
 pub const FIRST_USER_TABLE: u32 = 100;
 /// The large objects of a database have this table id plus the database's oid, which is below 2^30.
 pub const LARGE_OBJECTS: u32 = 0xb000_0000;
 /// The table id of transactions' journals. They lie behind all tables, so a small database still has one shard.
 pub const JOURNALS: u32 = u32::MAX - 1;
+/// Behind its index prefix, a journal's key repeats so many bytes of the key of its first row.
+pub const JOURNAL_ROW_BYTES: usize = 9;
 /// The table id of consumer groups and of Kafka's transactions.
 pub const COORDINATION: u32 = u32::MAX - 2;
 /// Index ids from here on hold a table's statistics, marks or partitions.
@@ -130,6 +140,11 @@ pub fn inbox_of(key: &[u8]) -> Option<&[u8]> {
 pub fn first_user_key() -> Key {
     table_prefix(FIRST_USER_TABLE)
 }
+
+/// The system keys that applications write at their own pace. They get a shard of their own when they are
+/// busy.
+pub const SEQUENCES_AND_NOTIFICATIONS: [&[u8]; 4] =
+    [&SEQUENCE_COUNTER, &SEQUENCE_OWNER, &NOTIFICATION, &[TABLE, 0, 0, 0, SEQUENCE_STATES as u8]];
 
 /// The key of an advisory lock: its class (one number, or two) and its number.
 pub fn advisory_key(class: u8, number: u64) -> Key {

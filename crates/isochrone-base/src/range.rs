@@ -30,6 +30,11 @@ impl KeyRange {
         KeyRange { start: key.to_vec(), end }
     }
 
+    /// This key and all above it.
+    pub fn from_key(start: impl Into<Key>) -> KeyRange {
+        KeyRange { start: start.into(), end: Key::new() }
+    }
+
     /// Every key that starts with `prefix`.
     pub fn prefix(prefix: &[u8]) -> KeyRange {
         KeyRange { start: prefix.to_vec(), end: prefix_end(prefix) }

@@ -1,13 +1,15 @@
 //! Sets of keys that consist of ranges.
 
 use std::fmt;
+use std::sync::Arc;
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_u64};
 use crate::{Key, KeyRange};
 
 /// A set of keys. Its ranges ascend, none is empty, and no two touch. So equal sets have equal ranges.
+/// Clones share them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct RangeSet(Vec<KeyRange>);
+pub struct RangeSet(Arc<[KeyRange]>);
 
 impl RangeSet {
     /// Its ranges, in key order.
@@ -41,6 +43,11 @@ impl RangeSet {
     /// The range that holds this key.
     pub fn range_of(&self, key: &[u8]) -> Option<&KeyRange> {
         self.ending_after(key).first().filter(|range| range.start.as_slice() <= key)
+    }
+
+    /// Whether one of its ranges begins with this key.
+    pub fn has_start(&self, key: &[u8]) -> bool {
+        self.range_of(key).is_some_and(|range| range.start == key)
     }
 
     /// Whether it holds this key.
@@ -81,7 +88,8 @@ impl RangeSet {
 
     /// The keys that both sets hold.
     pub fn intersection(&self, other: &RangeSet) -> RangeSet {
-        RangeSet(other.iter().flat_map(|range| self.within(range).0).collect())
+        let common = other.iter().flat_map(|b| self.overlapping(b).iter().map(move |a| a.intersect(b)));
+        RangeSet(common.collect())
     }
 
     /// The keys that either set holds.
@@ -99,7 +107,7 @@ impl RangeSet {
             from = (!range.end.is_empty()).then(|| range.end.clone());
         }
         gaps.extend(from.map(|from| KeyRange::new(from, Key::new())));
-        self.intersection(&RangeSet(gaps))
+        self.intersection(&RangeSet(gaps.into()))
     }
 
     /// Appends the number of ranges, and the start and end of each.
@@ -141,7 +149,7 @@ impl From<Vec<KeyRange>> for RangeSet {
             }
             touches
         });
-        RangeSet(ranges)
+        RangeSet(ranges.into())
     }
 }
 

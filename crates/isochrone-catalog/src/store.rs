@@ -10,7 +10,9 @@
 
 use std::sync::Arc;
 
-use isochrone_base::keyspace::{COUNTER, FIRST_USER_TABLE, index_prefix, table_range};
+use isochrone_base::keyspace::{
+    COUNTER, FIRST_USER_TABLE, SEQUENCE_COUNTER, SEQUENCE_STATES, index_prefix, table_range,
+};
 use isochrone_base::{Key, Timestamp, Value, ordered};
 use isochrone_kv as kv;
 use isochrone_kv::{Isolation, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
@@ -28,7 +30,7 @@ const DESCRIPTORS: u32 = 1;
 /// Table id of the version.
 const VERSION: u32 = 2;
 /// Table id of sequence states.
-const SEQUENCES: u32 = 3;
+const SEQUENCES: u32 = SEQUENCE_STATES;
 /// Rows per page when the catalog is read.
 const LOAD_PAGE_ROWS: usize = 1_000;
 
@@ -117,7 +119,7 @@ pub async fn new_table_id(store: &Arc<dyn KvStore>) -> Result<u32, Error> {
 
 /// The keys of the counter of oids, and of the states of all sequences.
 pub fn counters() -> [isochrone_base::KeyRange; 3] {
-    [oid_counter(), [&COUNTER[..], b"seq"].concat(), index_prefix(SEQUENCES, 0)]
+    [oid_counter(), SEQUENCE_COUNTER.to_vec(), index_prefix(SEQUENCES, 0)]
         .map(|prefix| isochrone_base::KeyRange::prefix(&prefix))
 }
 

@@ -47,8 +47,8 @@ const RETENTION: Duration = Duration::from_secs(120);
 const READ_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Notifications that wait for one listener.
 const INBOX_BYTES_MAX: usize = 64 << 20;
-const HEADER: [u8; 3] = [keyspace::SYSTEM, b'q', b'h'];
-const BODY: [u8; 3] = [keyspace::SYSTEM, b'q', b'b'];
+const HEADER: [u8; 3] = [keyspace::SYSTEM, keyspace::NOTIFICATION[1], b'h'];
+const BODY: [u8; 3] = [keyspace::SYSTEM, keyspace::NOTIFICATION[1], b'b'];
 
 fn key(prefix: [u8; 3], deadline: Timestamp) -> Key {
     [&prefix[..], &deadline.0.to_be_bytes()].concat()

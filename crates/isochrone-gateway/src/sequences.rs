@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use isochrone_base::keyspace::COUNTER;
+use isochrone_base::keyspace::SEQUENCE_COUNTER;
 use isochrone_base::sync::Striped;
 use isochrone_base::{Key, NodeId, Timestamp, version};
 use isochrone_catalog::descriptor::SequenceDescriptor;
@@ -105,7 +105,7 @@ pub struct NodeSequences {
 
 /// What the keys of a sequence's counters begin with.
 pub fn counters_prefix(oid: u32) -> Key {
-    [&COUNTER[..], b"seq", &oid.to_be_bytes()].concat()
+    [&SEQUENCE_COUNTER[..], &oid.to_be_bytes()].concat()
 }
 
 fn counter_key(oid: u32, epoch: u64) -> Key {

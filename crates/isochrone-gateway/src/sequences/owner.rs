@@ -39,7 +39,7 @@ const BLOCK_MAX: u64 = 4_096;
 
 /// The key of a sequence's owner.
 pub fn owner_key(counter: u32) -> Key {
-    [&[keyspace::SYSTEM, b'o'][..], &counter.to_be_bytes()].concat()
+    [&keyspace::SEQUENCE_OWNER[..], &counter.to_be_bytes()].concat()
 }
 
 /// The stored owner.
