@@ -15,6 +15,7 @@ use std::time::Duration;
 use isochrone_base::memory::Budget;
 
 mod allocator;
+mod cgroups;
 mod chrony;
 pub mod clocks;
 pub mod fake;
@@ -23,6 +24,7 @@ mod kernel;
 pub mod memory;
 pub mod os;
 pub mod process;
+pub mod processor;
 pub mod random;
 pub mod tcp;
 

@@ -6,12 +6,12 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::memory::Process;
 
-use crate::kernel;
+use crate::{cgroups, kernel};
 
 /// The global allocator that [`ThisProcess`] can ask to give memory back.
 pub use crate::allocator::Allocator;
@@ -31,47 +31,11 @@ fn total(meminfo: &str) -> Option<u64> {
 
 /// The least limit of the groups that this process is in.
 fn group_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let groups = read(Path::new("/proc/self/cgroup"))?;
-    let mounts = read(Path::new("/proc/self/mountinfo"))?;
-    let mut least = None;
-    for line in groups.lines() {
-        // number:controllers:path, without controllers in version 2.
-        let mut parts = line.splitn(3, ':');
-        let (Some(_), Some(controllers), Some(path)) = (parts.next(), parts.next(), parts.next()) else {
-            continue;
-        };
-        let files: &[&str] = match controllers {
-            "" => &["memory.max", "memory.high"],
-            _ if controllers.split(',').any(|c| c == "memory") => &["memory.limit_in_bytes"],
-            _ => continue,
-        };
-        let mounts = mounts.lines().filter_map(|m| mounted(m, controllers.is_empty()));
-        for (root, point) in mounts {
-            // A namespace or a container may show a part of the tree only.
-            let below = path.strip_prefix(root).unwrap_or("").trim_matches('/');
-            let own = if below.split('/').any(|p| p == "..") { point.clone() } else { point.join(below) };
-            for dir in own.ancestors().take_while(|d| d.starts_with(&point)) {
-                // "max" is no limit, and so are the large numbers of version 1.
-                let limits =
-                    files.iter().filter_map(|file| read(&dir.join(file))?.trim().parse::<u64>().ok());
-                least = least.into_iter().chain(limits).min();
-            }
-        }
-    }
-    least
-}
-
-/// Root and mount point, if the line is about the groups that count memory.
-fn mounted(line: &str, version_2: bool) -> Option<(&str, PathBuf)> {
-    let (head, tail) = line.split_once(" - ")?;
-    let mut tail = tail.split(' ');
-    let (kind, options) = (tail.next()?, tail.nth(1)?);
-    let counts = match version_2 {
-        true => kind == "cgroup2",
-        false => kind == "cgroup" && options.split(',').any(|o| o == "memory"),
-    };
-    let mut head = head.split(' ').skip(3);
-    counts.then_some((head.next()?, PathBuf::from(head.next()?)))
+    // "max" is no limit, and so are the large numbers of version 1.
+    let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    let paths =
+        cgroups::directories("memory", read).into_iter().flat_map(|dir| files.map(|file| dir.join(file)));
+    paths.filter_map(|path| read(&path)?.trim().parse().ok()).min()
 }
 
 /// A size as operators write it: a number, and K, M, G or T for powers of 1,024 (also KB, KiB, MB ..).
