@@ -64,7 +64,7 @@ impl<'a> Journal<'a> {
     /// Appends an entry.
     pub fn append(self, txn: &mut dyn KvTxn, entry: &Entry<&[u8]>) -> Result<(), Error> {
         let id = txn.id();
-        txn.journal(&|| journal::key(&**self.db.store(), self.database, id), &entry.encode())
+        txn.journal(&|| journal::key(&**self.db.store(), self.database, id, entry.row_key()), &entry.encode())
             .map_err(kv_error)
     }
 

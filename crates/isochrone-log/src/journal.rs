@@ -9,7 +9,7 @@
 
 use isochrone_base::changes::{Change, ChangeKind, Position};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
-use isochrone_base::{Key, KeyRange, Timestamp, TxnId, bank, keyspace};
+use isochrone_base::{Key, KeyRange, Timestamp, TxnId, bank, keyspace, version};
 use isochrone_jobs::state;
 use isochrone_kv::buffer::Head;
 use isochrone_kv::changes::WindowRequest;
@@ -29,11 +29,18 @@ pub fn span(database: u32) -> KeyRange {
     KeyRange::prefix(&keyspace::index_prefix(keyspace::JOURNALS, database))
 }
 
-/// The key of a new journal. Each gateway writes in a range of its own, so that shards can share the load.
-pub fn key(store: &dyn KvStore, database: u32, txn: TxnId) -> Key {
+/// The key of a new journal. It begins like the key of its first row, so that placement can keep the two in
+/// one shard. Without a row, and before cluster version 4, each gateway writes in a range of its own.
+pub fn key(store: &dyn KvStore, database: u32, txn: TxnId, row: Option<&[u8]>) -> Key {
     let mut key = keyspace::index_prefix(keyspace::JOURNALS, database);
-    key.extend(store.node().0.to_be_bytes());
-    key.extend([store.now().0, txn.0 as u64].map(u64::to_be_bytes).as_flattened());
+    if let Some(row) = row.filter(|_| store.has_version(version::RANGE_SETS)) {
+        key.extend(row.iter().skip(INDEX_PREFIX_BYTES).take(keyspace::JOURNAL_ROW_BYTES));
+        key.extend(txn.to_bytes());
+        key.resize(HEAD_KEY_BYTES, 0);
+    } else {
+        key.extend(store.node().0.to_be_bytes());
+        key.extend([store.now().0, txn.0 as u64].map(u64::to_be_bytes).as_flattened());
+    }
     key
 }
 

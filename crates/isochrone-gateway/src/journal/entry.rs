@@ -21,6 +21,16 @@ pub enum Entry<B> {
 }
 
 impl Entry<&[u8]> {
+    /// The key of the row that it changes.
+    pub(super) fn row_key(&self) -> Option<&[u8]> {
+        match self {
+            Entry::Insert(_, [key, _]) | Entry::Update(_, _, [key, _]) | Entry::Delete(_, [key, _]) => {
+                Some(key)
+            }
+            Entry::Truncate(..) | Entry::Message(..) | Entry::Definition(..) => None,
+        }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         let (tag, number, strings): (u8, u32, [&[&[u8]]; 2]) = match self {
             Entry::Insert(oid, new) => (b'I', *oid, [new, &[]]),

@@ -31,7 +31,7 @@ pub fn commits_at_close_timestamps(seed: u64) -> Result<(), String> {
         let database = gateway.database.catalog().current().database;
         let [first, second] = [(); 2].map(|()| {
             let mut txn = node.store.begin(TxnOptions::default());
-            let key = journal::key(&*node.store, database, txn.id());
+            let key = journal::key(&*node.store, database, txn.id(), None);
             (0..500).try_for_each(|_| txn.journal(&|| key.clone(), EMPTY_MESSAGE)).expect("they are small");
             txn.commit()
         });
