@@ -172,6 +172,10 @@ impl Database {
 pub struct DatabaseGateway(pub Weak<Database>);
 
 impl Gateway for DatabaseGateway {
+    fn first_column_bytes(&self, key: &[u8]) -> Option<usize> {
+        crate::placement::first_column_bytes(&self.0.upgrade()?.catalog().current(), key)
+    }
+
     fn spans(
         &self,
         of: Vec<isochrone_placement::Target>,

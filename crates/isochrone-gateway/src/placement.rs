@@ -1,12 +1,24 @@
-//! The key ranges of the objects that placement rules name.
+//! What placement needs of the catalog: the keys of the objects that its rules name, and the columns in keys.
 
 use std::collections::BTreeMap;
 
+use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{KeyRange, keyspace};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_placement::{Spans, TableRef, Target};
+use isochrone_types::key::decode_key;
 
 use crate::dropped::Dropped;
+
+/// See [`isochrone_kv::Gateway::first_column_bytes`].
+pub(crate) fn first_column_bytes(root: &CatalogSnapshot, key: &[u8]) -> Option<usize> {
+    let (table, index) = keyspace::user_index_of(key)?;
+    let table = &root.everywhere().find_map(|catalog| catalog.table_by_key_id(table))?.table;
+    let index = if index == 0 { &table.primary } else { table.indexes.iter().find(|i| i.id == index)? };
+    let (&(column, descending), mut rest) = (index.columns.first()?, &key[INDEX_PREFIX_BYTES..]);
+    decode_key(&index.stored_type(0, table.column(column)?.ty), descending, &mut rest).ok()?;
+    Some(key.len() - rest.len() - INDEX_PREFIX_BYTES)
+}
 
 /// The keys that these have in a catalog. They change when a table is truncated or rewritten.
 /// The rows of a dropped table stay in its zone and in that of its database.

@@ -471,6 +471,7 @@ async fn assemble(
         log_end: report.end,
         dir: dir.clone(),
         locality: place.locality.clone(),
+        read_processor: Some(isochrone_env::processor::read),
         volatile: config.storage == Storage::Memory,
         groups: handle.clone(),
         network: place.network.clone(),

@@ -6,12 +6,12 @@ use isochrone_base::{Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
 
 use crate::LockMode;
 
-/// One shard, for `SHOW SHARDS` and `isochrone.shards`.
+/// One range of a shard, for `SHOW SHARDS` and `isochrone.shards`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ShardInfo {
-    /// Its id.
+    /// The shard.
     pub shard: ShardId,
-    /// Its keys.
+    /// The keys of this range.
     pub range: KeyRange,
     /// The node that leads it, if known.
     pub leader: Option<NodeId>,
@@ -21,7 +21,7 @@ pub struct ShardInfo {
     pub first_index: u64,
     /// Last index in its log.
     pub last_index: u64,
-    /// About how many bytes its rows take.
+    /// About how many bytes the rows of this range take.
     pub bytes: u64,
 }
 

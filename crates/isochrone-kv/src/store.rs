@@ -39,6 +39,10 @@ pub trait Gateway: Send + Sync {
     fn lease_changed(&self);
     /// Names the nodes that are much slower than their peers. Others should not depend on them meanwhile.
     fn set_slow_nodes(&self, _nodes: Vec<NodeId>) {}
+    /// The bytes of the first column in a key of an index, if the catalog says.
+    fn first_column_bytes(&self, _key: &[u8]) -> Option<usize> {
+        None
+    }
     /// The keys that each of these has now; none for what does not exist.
     fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
         Box::pin(std::future::ready(Ok(Spans::new())))

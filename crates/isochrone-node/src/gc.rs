@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use isochrone_base::{ShardId, Timestamp};
+use isochrone_base::{KeyRange, ShardId, Timestamp};
 use isochrone_kv::KvStore;
 use isochrone_net::BoxFuture;
 use isochrone_placement::Policy;
@@ -69,7 +69,8 @@ impl Collector {
 async fn raise_thresholds(node: &Node, ttl: Duration, read_protected: ReadProtected) -> anyhow::Result<()> {
     let (cluster, now) = (&node.cluster, node.clock.latest());
     let next = |shard: &ShardState, policy: &Policy, protected: Timestamp| {
-        let ttl_us = u64::try_from(policy.ttl(&shard.range, ttl).as_micros()).unwrap_or(u64::MAX);
+        let longest = shard.ranges.iter().map(|range| policy.ttl(range, ttl)).max()?;
+        let ttl_us = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX);
         let to = now.minus_micros(ttl_us).min(protected);
         is_due(shard.gc_threshold, shard.newest, to, ttl_us).then_some(to)
     };
@@ -84,8 +85,8 @@ async fn raise_thresholds(node: &Node, ttl: Duration, read_protected: ReadProtec
     let protected = cluster.within(WAIT_MAX, async { Ok(read_protected(&*node.store).await) }).await??;
     for shard in due {
         let Some(to) = next(&shard, &policy, protected) else { continue };
-        let raised =
-            async { node.local.raise_gc_threshold(&shard.range, to).await.map_err(crate::services::error) };
+        let key = KeyRange::point(shard.ranges.start());
+        let raised = async { node.local.raise_gc_threshold(&key, to).await.map_err(crate::services::error) };
         if let Err(error) = cluster.within(WAIT_MAX, raised).await {
             tracing::debug!(shard = %shard.shard, %error, "the GC threshold was not raised; tried again");
         }

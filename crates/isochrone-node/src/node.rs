@@ -155,6 +155,8 @@ pub struct NodeParts {
     pub dir: PathBuf,
     /// Where it stands.
     pub locality: Locality,
+    /// Reads its processor time. A simulated node has none.
+    pub read_processor: Option<fn() -> Option<isochrone_env::processor::Reading>>,
     /// What the engine flushes does not outlive the process.
     pub volatile: bool,
     /// The inboxes of the Raft loops.
@@ -212,6 +214,7 @@ impl Node {
             log_end,
             dir,
             locality,
+            read_processor,
             volatile,
             groups,
             network,
@@ -319,7 +322,7 @@ impl Node {
             liveness: liveness.clone(),
             incoming: Incoming::new(snapshots),
             clocks,
-            placing: Placing::new(locality, volatile, tuning.settings.clone()),
+            placing: Placing::new(locality, volatile, tuning.settings.clone(), read_processor),
             healing: Healing::new(
                 &env,
                 dir,
@@ -389,7 +392,7 @@ impl Node {
         let settled = self.local.shards().changed().until(|| {
             let states = self.local.shards().states_light();
             states.iter().any(|s| s.stopped.is_some())
-                || states.iter().all(|s| s.serving) && leave_no_gap(states.iter().map(|s| &s.range))
+                || states.iter().all(|s| s.serving) && leave_no_gap(states.iter().flat_map(|s| &s.ranges))
         });
         if self.env.timer.timeout(SERVE_WAIT_MAX, settled).await.is_none() {
             anyhow::bail!("some shards did not begin to serve within {SERVE_WAIT_MAX:?}");

@@ -129,15 +129,15 @@ impl Services {
     pub(crate) async fn replicas_here(&self, bytes: bool) -> Result<Vec<ReplicaStatus>, Error> {
         let status = self.groups.status().await;
         let status = status.map_err(|_| Error::Unavailable("the store loop has ended".into()))?;
-        let sizes: BTreeMap<ShardId, u64> = match bytes {
-            true => self.local.shards().states().into_iter().map(|s| (s.shard, s.bytes)).collect(),
-            false => BTreeMap::new(),
-        };
-        let replica = |m: isochrone_shard::ShardMeta| {
+
+        let replica = |shard: Arc<isochrone_shard::Shard>| {
+            let m = shard.meta();
             let group = status.get(&m.shard).cloned().unwrap_or_default();
             ReplicaStatus {
                 shard: m.shard,
-                range: m.range,
+                bytes: if bytes { shard.bytes_by_range(&m.ranges) } else { vec![0; m.ranges.len()] },
+                ranges: m.ranges,
+                founding_key: m.founding_key,
                 epoch: m.epoch,
                 members: m.members,
                 leader: group.leader,
@@ -145,10 +145,9 @@ impl Services {
                 first_index: group.first_index,
                 last_index: group.last_index,
                 applied: m.applied,
-                bytes: sizes.get(&m.shard).copied().unwrap_or(0),
             }
         };
-        Ok(self.local.shards().list().into_iter().map(replica).collect())
+        Ok(self.local.shards().all().into_iter().map(replica).collect())
     }
 
     /// Asks all nodes that are there; who does not answer is left out.
@@ -171,7 +170,7 @@ impl Services {
     /// One or more replicas of every shard, from wherever they can be heard.
     pub(crate) async fn replicas_anywhere(&self) -> Result<Vec<ReplicaStatus>, Error> {
         let here = self.replicas_here(false).await?;
-        if leave_no_gap(here.iter().map(|r| &r.range)) {
+        if leave_no_gap(here.iter().flat_map(|r| &r.ranges)) {
             return Ok(here);
         }
         self.replicas_of_all().await
@@ -294,23 +293,25 @@ impl NodeServices for Services {
     fn shards<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<Vec<ShardInfo>, Error>> {
         Box::pin(async move {
             let mut all = self.replicas_here(true).await?;
-            if !leave_no_gap(all.iter().map(|r| &r.range)) {
+            if !leave_no_gap(all.iter().flat_map(|r| &r.ranges)) {
                 let others = self.ask_all::<Vec<ReplicaStatus>>(Ask::Replicas { bytes: true }).await;
                 all.extend(others.into_iter().flat_map(|(_, r)| r));
             }
-            let mut shards: Vec<ReplicaStatus> =
-                freshest(all).into_values().filter(|r| r.range.overlaps(&range)).collect();
-            shards.sort_by(|a, b| a.range.start.cmp(&b.range.start));
-            let info = |r: ReplicaStatus| ShardInfo {
-                shard: r.shard,
-                range: r.range,
-                leader: r.leader,
-                replicas: r.members.all(),
-                first_index: r.first_index,
-                last_index: r.last_index,
-                bytes: r.bytes,
-            };
-            Ok(shards.into_iter().map(info).collect())
+            let mut infos = Vec::new();
+            for r in freshest(all).into_values() {
+                let ranges = r.ranges.iter().zip(&r.bytes).filter(|(own, _)| own.overlaps(&range));
+                infos.extend(ranges.map(|(range, &bytes)| ShardInfo {
+                    shard: r.shard,
+                    range: range.clone(),
+                    leader: r.leader,
+                    replicas: r.members.all(),
+                    first_index: r.first_index,
+                    last_index: r.last_index,
+                    bytes,
+                }));
+            }
+            infos.sort_by(|a, b| a.range.start.cmp(&b.range.start));
+            Ok(infos)
         })
     }
 

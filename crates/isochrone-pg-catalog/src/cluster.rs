@@ -68,7 +68,15 @@ pub(crate) async fn wal(s: &Source<'_>) -> Rows {
 }
 
 pub(crate) async fn shards(s: &Source<'_>) -> Rows {
-    let shards = s.context.store.shards(isochrone_base::KeyRange::all()).await.map_err(kv_error)?;
+    // One row for each shard, from its first key to its last.
+    let (mut shards, mut places) = (Vec::<isochrone_kv::ShardInfo>::new(), std::collections::BTreeMap::new());
+    for part in s.context.store.shards(isochrone_base::KeyRange::all()).await.map_err(kv_error)? {
+        let place = *places.entry(part.shard).or_insert(shards.len());
+        match shards.get_mut(place) {
+            Some(shard) => (shard.range.end, shard.bytes) = (part.range.end, shard.bytes + part.bytes),
+            None => shards.push(part),
+        }
+    }
     let show = |key: &[u8]| keys::show(key, &s.names.snapshot, s.context.eval.settings);
     let mut out = Vec::with_capacity(shards.len());
     for x in shards {

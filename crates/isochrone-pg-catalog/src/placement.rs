@@ -33,7 +33,7 @@ fn table_and_key(s: &Source, key: &[u8]) -> [Datum; 2] {
 
 /// Shard, table, start key, leader, bytes, requests a second.
 fn head(s: &Source, shard: &Shard) -> Vec<Datum> {
-    let [table, start] = table_and_key(s, &shard.at.range.start);
+    let [table, start] = table_and_key(s, shard.at.ranges.start());
     vec![
         count(shard.at.shard.0),
         table,
@@ -53,12 +53,12 @@ pub(crate) async fn placement(s: &Source<'_>) -> Rows {
     let voters = |at: &Descriptor| Datum::text(list(&at.members.voters));
     let mut rows = Vec::new();
     for (shard, state) in survey.shards.iter().zip(explain(survey)) {
-        let start = &shard.at.range.start;
-        let tail = [voters(&shard.at), wanted(start), Bool(shard.sticky), Datum::text(state)];
+        let start = shard.at.ranges.start();
+        let tail = [voters(&shard.at), wanted(start), Bool(!shard.boundaries.is_empty()), Datum::text(state)];
         rows.push((start, Vec::from_iter(head(s, shard).into_iter().chain(tail))));
     }
     for keys in &status.unavailable {
-        let (start, known) = (&keys.range.start, keys.last_known.as_ref());
+        let (start, known) = (&keys.range.start[..], keys.last_known.as_ref());
         let mut row = vec![known.map_or(Null, |at| count(at.shard.0))];
         row.extend(table_and_key(s, start));
         row.extend([Null, Null, Null, known.map_or(Null, voters), wanted(start), Null]);
@@ -107,7 +107,7 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
             );
         }
         if *merging {
-            job("merge", at.shard.0, format!("shard {} with its neighbour", at.shard), Null, Null);
+            job("merge", at.shard.0, format!("shard {} with another", at.shard), Null, Null);
         }
     }
     for (id, node) in &survey.nodes {

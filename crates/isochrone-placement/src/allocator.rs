@@ -5,8 +5,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use isochrone_base::{KeyRange, NodeId, ShardId};
+use isochrone_base::{NodeId, RangeSet, ShardId, keyspace};
 
+use crate::regroup::{Regrouping, SplitReason, Step};
 use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Zone};
 
 /// Replica counts within this part of the mean are balanced.
@@ -25,10 +26,23 @@ const MERGES_MAX: usize = 8;
 pub struct Plan {
     /// The target replicas of the shards that start to move.
     pub moves: BTreeMap<ShardId, TargetReplicas>,
-    /// Neighbours to merge, left and right.
-    pub merges: Vec<(Descriptor, Descriptor)>,
+    /// Shards to merge.
+    pub merges: Vec<Merge>,
+    /// Shards to split, each with the keys of one side.
+    pub splits: Vec<(Descriptor, RangeSet, SplitReason)>,
     /// Leaderships to move: shard, from, to.
     pub transfers: Vec<(ShardId, NodeId, NodeId)>,
+}
+
+/// Two shards on the same nodes that become one.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Merge {
+    /// The one that stays.
+    pub left: Descriptor,
+    /// The one that is frozen, and ends.
+    pub right: Descriptor,
+    /// The result is grouped. Otherwise they are cold neighbours with one range each.
+    pub groups: bool,
 }
 
 /// What is wrong with a set of voters, the worst first; in the order of [`DEFECTS`].
@@ -49,6 +63,8 @@ struct Allocator<'a> {
     nodes: BTreeMap<NodeId, Holdings>,
     /// By place in the survey: nothing more is planned for it.
     is_busy: Vec<bool>,
+    /// The same for its replicas alone: balancing would part it from a shard that it is to be merged with.
+    stays: Vec<bool>,
     plan: Plan,
 }
 
@@ -67,10 +83,12 @@ pub fn plan(survey: &Survey) -> Plan {
     let mut allocator = Allocator::new(survey);
     let (may_move, is_complete) = (!survey.nodes.values().any(|n| n.volatile), survey.is_complete());
     if may_move && allocator.repair() && is_complete {
-        allocator.merge();
-        while allocator.balance_counts() {}
+        let mut regrouping = Regrouping::new(survey);
+        regrouping.steps().into_iter().for_each(|step| allocator.regroup(step));
+        allocator.merge_cold(&regrouping);
+        while !survey.is_regrouping && allocator.balance_counts() {}
         // An exchange is two moves: while only one is done, the counts are off.
-        if survey.targets.is_empty() && allocator.plan.moves.is_empty() {
+        if !survey.is_regrouping && survey.targets.is_empty() && allocator.plan.moves.is_empty() {
             while allocator.balance_weights() {}
         }
     }
@@ -110,7 +128,13 @@ impl<'a> Allocator<'a> {
     fn new(survey: &'a Survey) -> Allocator<'a> {
         let nodes = survey.nodes.keys().map(|n| (*n, Holdings::default())).collect();
         let is_busy = survey.shards.iter().map(|s| s.merging || !s.at.members.is_settled()).collect();
-        let mut allocator = Allocator { survey, nodes, is_busy, plan: Plan::default() };
+        let mut allocator = Allocator {
+            survey,
+            nodes,
+            is_busy,
+            stays: vec![false; survey.shards.len()],
+            plan: Plan::default(),
+        };
         for (at, shard) in survey.shards.iter().enumerate() {
             shard.at.members.voters.iter().for_each(|node| allocator.give(at, *node));
             if let Some(target) = survey.targets.get(&shard.at.shard) {
@@ -159,7 +183,7 @@ impl<'a> Allocator<'a> {
     }
 
     fn zone(&self, shard: &Shard) -> &'a Zone {
-        self.survey.policy.zone(&shard.at.range.start)
+        self.survey.policy.zone(shard.at.ranges.start())
     }
 
     fn count(&self, node: NodeId) -> usize {
@@ -273,32 +297,84 @@ impl<'a> Allocator<'a> {
     /// Is nothing planned for it, and are all its replicas there?
     fn is_free(&self, at: usize) -> bool {
         let mut voters = self.survey.shards[at].at.members.voters.iter();
-        !self.is_busy[at] && voters.all(|n| self.survey.nodes[n].health == Health::Live)
+        !self.is_busy[at] && !self.stays[at] && voters.all(|n| self.survey.nodes[n].health == Health::Live)
     }
 
-    fn merge(&mut self) {
-        for (at, two) in self.survey.shards.windows(2).enumerate() {
-            let (left, right) = (&two[0], &two[1]);
-            if right.sticky || !left.is_cold || !right.is_cold || !self.is_free(at) {
-                continue;
+    /// May it be split or merged now?
+    fn is_ready(&self, at: usize) -> bool {
+        self.is_free(at) && !self.survey.shards[at].has_old_size && !self.survey.shards[at].backs_off
+    }
+
+    fn plan_merge(&mut self, mut pair: [usize; 2], groups: bool) {
+        // The first shard of users' tables keeps its id.
+        if self.survey.shards[pair[1]].at.founding_key == keyspace::first_user_key() {
+            pair.reverse();
+        }
+        let [left, right] = pair.map(|at| self.survey.shards[at].at.clone());
+        self.plan.merges.extend((self.plan.merges.len() < MERGES_MAX).then_some(Merge {
+            left,
+            right,
+            groups,
+        }));
+        pair.into_iter().for_each(|at| self.is_busy[at] = true);
+    }
+
+    fn regroup(&mut self, step: Step) {
+        let shards = &self.survey.shards;
+        match step {
+            Step::Split(at, keys, reason) => {
+                if self.is_ready(at) {
+                    self.plan.splits.push((shards[at].at.clone(), keys, reason));
+                    self.is_busy[at] = true;
+                }
+                self.stays[at] = true;
             }
-            let both = KeyRange::new(left.at.range.start.clone(), right.at.range.end.clone());
+            Step::Merge(all) => {
+                let (home, mut there) = (self.survey.destination(&shards[all[0]]), Vec::new());
+                let is_open = home.iter().all(|node| self.survey.nodes[node].is_available());
+                for &at in &all {
+                    let voters = &shards[at].at.members.voters;
+                    if voters == home {
+                        there.extend(self.is_ready(at).then_some(at));
+                    } else if is_open && self.is_free(at) && voters.len() == home.len() {
+                        self.plan_move(at, home.to_vec(), Reason::Regroup);
+                    }
+                    self.stays[at] = true;
+                }
+                there.as_chunks().0.iter().for_each(|pair| self.plan_merge(*pair, true));
+            }
+        }
+    }
+
+    /// Merges each small and cold shard with the one that begins where it ends.
+    fn merge_cold(&mut self, regrouping: &Regrouping) {
+        let shards = &self.survey.shards;
+        let cold = || shards.iter().enumerate().filter(|(_, shard)| shard.is_cold && !shard.at.is_system());
+        let starts = BTreeMap::from_iter(
+            cold().flat_map(|(at, shard)| shard.at.ranges.iter().map(move |range| (&range.start, at))),
+        );
+        for (at, left) in cold() {
+            let Some(&next) = starts.get(&left.at.ranges.hull().end).filter(|_| self.is_free(at)) else {
+                continue;
+            };
+            let right = &shards[next];
+            let both = left.at.ranges.union(&right.at.ranges);
             let bytes = left.bytes.unwrap_or(0).saturating_add(right.bytes.unwrap_or(0));
-            if bytes > self.zone(left).bytes_max / 4 || self.survey.policy.boundaries(&both).next().is_some()
+            if bytes > self.zone(left).bytes_max / 4
+                || self.survey.policy.zone_boundary(&both).is_some()
+                || regrouping.is_parted(&both)
             {
                 continue;
             }
             let voters = &left.at.members.voters;
-            let is_ready = self.is_free(at + 1) && !left.has_old_size && !right.has_old_size;
+            let is_ready = self.is_ready(at) && self.is_ready(next);
             if is_ready && *voters == right.at.members.voters {
-                self.plan.merges.extend(
-                    (self.plan.merges.len() < MERGES_MAX).then(|| (left.at.clone(), right.at.clone())),
-                );
+                self.plan_merge([at, next], left.is_grouped || right.is_grouped);
             } else if is_ready && voters.len() == right.at.members.voters.len() {
-                self.plan_move(at + 1, voters.clone(), Reason::Merge);
+                self.plan_move(next, voters.clone(), Reason::Merge);
             }
             // Balancing would part them again, also while one that has just moved is measured.
-            self.is_busy[at..=at + 1].fill(true);
+            (self.is_busy[at], self.is_busy[next]) = (true, true);
         }
     }
 
@@ -378,8 +454,11 @@ impl<'a> Allocator<'a> {
             let pairs = heavy.iter().flat_map(|h| {
                 light.iter().take(EXCHANGES_TRIED).map(move |l| (h.0.saturating_sub(l.0), h, l))
             });
+            // A node has few grouped shards, so the errors of their weights do not cancel out (PL3).
+            let margin =
+                |at: usize| if shards[at].is_grouped { worth.max(weight(&shards[at]) / 2) } else { worth };
             let best = pairs
-                .filter(|(by, ..)| (worth..=gap - worth).contains(by))
+                .filter(|(by, heavy, _)| (margin(heavy.1)..=gap.saturating_sub(margin(heavy.1))).contains(by))
                 .min_by_key(|(by, ..)| by.abs_diff(gap / 2));
             if let Some((_, heavy, light)) = best {
                 return self.plan_move(heavy.1, heavy.2.clone(), Reason::Weight)

@@ -1,7 +1,7 @@
 //! Where replicas and leaders shall be. Plain data and pure functions: the server surveys the cluster and carries the moves out.
 //!
 //!     Settings (what operators said) ──▶ Policy ──┐
-//!     nodes, shards, moves under way ─────────────┴─▶ Survey ──▶ plan ──▶ moves, merges, leader transfers
+//!     nodes, shards, moves, sampled transactions ─┴─▶ Survey ──▶ plan ──▶ moves, splits, merges, leader transfers
 //!
 //! Invariants
 //!   PL1  A move adds live nodes only, and never lowers the number of voters below what the shard's zone asks for.
@@ -13,20 +13,29 @@
 //! Safety never depends on this crate. A bad plan costs bandwidth or availability.
 #![forbid(unsafe_code)]
 
+mod affinity;
 mod allocator;
+mod components;
+mod cuts;
 mod leaders;
 mod locality;
+mod memory;
 mod policy;
+mod regroup;
 pub mod removal;
 mod status;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod traffic;
 
-pub use allocator::{Plan, explain, plan};
+pub use allocator::{Merge, Plan, explain, plan};
 pub use locality::{Constraints, Locality};
+pub use memory::Memory;
 pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone};
+pub use regroup::{SplitReason, explain_traffic};
 pub use status::{Status, Unavailable};
 pub use survey::{
-    Descriptor, Health, Memory, Node, Reason, Shard, Survey, TargetReplicas, current, leave_no_gap,
+    Descriptor, Health, Node, Processor, Reason, Shard, Survey, TargetReplicas, current, leave_no_gap,
 };
+pub use traffic::{Access, Sample, Traffic};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
-use isochrone_base::{Key, KeyRange, NodeId, keyspace};
+use isochrone_base::{Key, KeyRange, NodeId, RangeSet, keyspace};
 
 use crate::locality::{Conditions, Constraints, Locality};
 
@@ -24,7 +24,7 @@ pub const ZONE_SETTINGS: [(&str, &str); 5] = [
 /// commits in one shard take one log entry.
 const BYTES_MAX_FEW_NODES: u64 = 512 << 20;
 /// Names and defaults of the settings of the cluster.
-pub const CLUSTER_SETTINGS: [(&str, &str); 10] = [
+pub const CLUSTER_SETTINGS: [(&str, &str); 12] = [
     ("dead_after", "5min"),
     ("moves_per_node", "2"),
     ("snapshot_rate", "32MB"),
@@ -35,6 +35,8 @@ pub const CLUSTER_SETTINGS: [(&str, &str); 10] = [
     ("etcd_retention", "0s"),
     ("kafka_auto_create_topics", "1"),
     ("kafka_default_partitions", "1"),
+    ("regroup_load", "50"),
+    ("group_max_bytes", "1GB"),
 ];
 /// Settings of all targets together, and bytes of one value; more are refused.
 const SETTINGS_MAX: usize = 10_000;
@@ -286,6 +288,10 @@ pub struct Policy {
     pub snapshot_rate: u64,
     /// Requests a second above which a shard is split; 0: never.
     pub split_load: u64,
+    /// Transactions a second in the cluster from which keys that commit together are grouped; 0: never.
+    pub regroup_load: u64,
+    /// See [`Policy::group_bytes_max`].
+    group_bytes_max: u64,
     /// Small neighbours are merged when they have been cold for so long.
     pub merge_after: Duration,
     /// The replicas of every shard are read and compared once in this time; zero: never.
@@ -358,6 +364,8 @@ impl Policy {
             "kafka_auto_create_topics" => self.kafka_auto_create_topics = count(value, 0, 1)? == 1,
             "kafka_default_partitions" => self.kafka_default_partitions = count(value, 1, 10_000)? as u32,
             "split_load" => self.split_load = count(value, 0, 1_000_000_000)?,
+            "regroup_load" => self.regroup_load = count(value, 0, 1_000_000_000)?,
+            "group_max_bytes" => self.group_bytes_max = bytes(value)?,
             "merge_after" => self.merge_after = duration(value)?,
             "scrub_interval" => self.scrub_interval = duration(value)?,
             _ => {}
@@ -377,9 +385,27 @@ impl Policy {
         behind.map(|(key, _)| key).take_while(|key| range.contains(key))
     }
 
-    /// How long the old versions of a range are kept: the longest of its zones, and of all for the catalog.
+    /// One of these keys whose zone differs from that of the keys before it, near the middle of all such.
+    pub fn zone_boundary<'a>(&'a self, keys: &'a RangeSet) -> Option<&'a Key> {
+        let mut all = Vec::from_iter(keys.iter().flat_map(|range| self.boundaries(range)));
+        if all.is_empty() {
+            let changes = keys
+                .iter()
+                .zip(keys.iter().skip(1))
+                .filter(|(a, b)| self.zone(&a.start) != self.zone(&b.start));
+            all.extend(changes.map(|(_, range)| &range.start));
+        }
+        all.get(all.len() / 2).copied()
+    }
+
+    /// A grouped shard in the zone of this key is split when it is larger.
+    pub fn group_bytes_max(&self, key: &[u8]) -> u64 {
+        self.group_bytes_max.max(self.zone(key).bytes_max)
+    }
+
+    /// How long the old versions of a range are kept: the longest of its zones, and of all for system keys.
     pub fn ttl(&self, range: &KeyRange, default: Duration) -> Duration {
-        let range = if range.start.is_empty() { &KeyRange::all() } else { range };
+        let range = if range.start < keyspace::first_user_key() { &KeyRange::all() } else { range };
         let ttl = |key: &Key| self.zone(key).ttl.unwrap_or(default);
         self.boundaries(range).map(ttl).fold(ttl(&range.start), Duration::max)
     }

@@ -1,16 +1,16 @@
 //! The state of a cluster as operators see it: a survey, and the shards that it misses because no leader answers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, NodeId, Timestamp};
+use isochrone_base::{KeyRange, NodeId, RangeSet, Timestamp};
 
 use crate::{Descriptor, Health, Intent, Shard, Survey};
 
 /// Keys for which no leader has answered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Unavailable {
-    /// The keys.
+    /// The keys. Of a shard with several ranges, only the first of those.
     pub range: KeyRange,
     /// Their shard, as this node has last heard of it.
     pub last_known: Option<Descriptor>,
@@ -31,32 +31,24 @@ pub struct Status {
     pub has_meta: bool,
 }
 
-/// The keys that none of these ranges holds. The ranges are in key order.
-fn gaps<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
-    let (mut gaps, mut covered) = (Vec::new(), Key::new());
-    for range in ranges {
-        if range.start > covered {
-            gaps.push(KeyRange::new(covered.clone(), range.start.clone()));
-        }
-        if range.end.is_empty() {
-            return gaps;
-        }
-        covered = covered.max(range.end.clone());
-    }
-    gaps.push(KeyRange::new(covered, Key::new()));
-    gaps
-}
-
 impl Survey {
     /// The keys that it misses, divided by the shards that `locate` knows.
     pub fn missing(&self, locate: impl Fn(&[u8]) -> Option<Descriptor>) -> Vec<Unavailable> {
         let mut missing = Vec::new();
-        for mut rest in gaps(self.shards.iter().map(|shard| &shard.at.range)) {
+        let led = RangeSet::from_iter(self.shards.iter().flat_map(|shard| &shard.at.ranges).cloned());
+        let mut named = BTreeSet::new();
+        for mut rest in RangeSet::from(KeyRange::all()).without(&led).iter().cloned() {
             loop {
-                let last_known = locate(&rest.start).filter(|shard| shard.range.contains(&rest.start));
-                let range = last_known.as_ref().map_or(rest.clone(), |shard| shard.range.intersect(&rest));
+                let last_known = locate(&rest.start).filter(|shard| shard.ranges.contains(&rest.start));
+                let known = last_known.as_ref().and_then(|shard| shard.ranges.range_of(&rest.start));
+                let range = known.map_or(rest.clone(), |range| range.intersect(&rest));
                 rest.start = range.end.clone();
-                missing.push(Unavailable { range, last_known, since: self.now });
+                if last_known
+                    .as_ref()
+                    .is_none_or(|shard| shard.ranges.len() == 1 || named.insert(shard.shard))
+                {
+                    missing.push(Unavailable { range, last_known, since: self.now });
+                }
                 if rest.start == rest.end {
                     break;
                 }
@@ -89,7 +81,7 @@ impl Status {
     pub fn under_replicated(&self) -> impl Iterator<Item = &Shard> {
         let members = self.members().count();
         self.survey.shards.iter().filter(move |Shard { at, .. }| {
-            let (voters, wanted) = (&at.members.voters, self.survey.policy.zone(&at.range.start).replicas);
+            let (voters, wanted) = (&at.members.voters, self.survey.policy.zone(at.ranges.start()).replicas);
             !voters.iter().all(|node| self.is_up(*node)) || (voters.len() < wanted && wanted <= members)
         })
     }

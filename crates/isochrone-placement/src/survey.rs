@@ -2,14 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use isochrone_base::{KeyRange, Members, NodeId, ShardId, Term, Timestamp};
+use isochrone_base::{Key, KeyRange, Members, NodeId, RangeSet, ShardId, Term, Timestamp, keyspace};
 
-use crate::{Intent, Locality, Policy};
-
-/// Requests a second below which it does not matter where they come from.
-const CLIENTS_LOAD_MIN: u64 = 20;
+use crate::{Intent, Locality, Policy, Traffic};
 
 /// Where a shard is.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -17,7 +13,9 @@ pub struct Descriptor {
     /// The shard.
     pub shard: ShardId,
     /// Its keys.
-    pub range: KeyRange,
+    pub ranges: RangeSet,
+    /// The key that it holds for life.
+    pub founding_key: Key,
     /// Its generation: of two descriptors that hold a key, the one with the higher epoch is newer.
     pub epoch: u64,
     /// Its replicas.
@@ -29,6 +27,11 @@ pub struct Descriptor {
 }
 
 impl Descriptor {
+    /// Does it hold system keys or the catalog?
+    pub fn is_system(&self) -> bool {
+        *self.ranges.start() < *keyspace::first_user_key()
+    }
+
     /// `leader`, `follower` or `learner`, if the node has a replica.
     pub fn role_of(&self, node: NodeId) -> Option<&'static str> {
         let role = if self.members.learners.contains(&node) { "learner" } else { "follower" };
@@ -36,10 +39,23 @@ impl Descriptor {
     }
 }
 
-/// The newest account of each shard that was not merged away, in key order. `of`: range and age of an account; epoch first.
-pub fn current<T, A: Ord>(mut all: Vec<T>, of: impl Fn(&T) -> (&KeyRange, A)) -> Vec<T> {
-    all.sort_by(|a, b| of(a).0.start.cmp(&of(b).0.start).then(of(b).1.cmp(&of(a).1)));
-    all.dedup_by(|next, kept| of(kept).0.contains(&of(next).0.start) && of(kept).1 >= of(next).1);
+/// The newest account of each shard that was not merged away, in key order. `of`: the keys, founding key and
+/// age of an account; epoch first. An account is outdated if a newer one has its founding key (M5).
+pub fn current<T, A: Ord>(mut all: Vec<T>, of: impl Fn(&T) -> (&RangeSet, &Key, A)) -> Vec<T> {
+    all.sort_by(|a, b| of(a).1.cmp(of(b).1).then(of(b).2.cmp(&of(a).2)));
+    all.dedup_by(|next, kept| of(next).1 == of(kept).1);
+    let mut is_merged = vec![false; all.len()];
+    for (ranges, _, age) in all.iter().map(&of) {
+        for range in ranges {
+            let first = all.partition_point(|other| *of(other).1 < range.start);
+            for at in (first..all.len()).take_while(|at| range.contains(of(&all[*at]).1)) {
+                is_merged[at] |= of(&all[at]).2 < age;
+            }
+        }
+    }
+    let mut is_merged = is_merged.into_iter();
+    all.retain(|_| is_merged.next() == Some(false));
+    all.sort_by(|a, b| of(a).0.start().cmp(of(b).0.start()));
     all
 }
 
@@ -68,6 +84,27 @@ pub enum Health {
     Dead,
 }
 
+/// A node's processor time in the last seconds, in thousandths of a core.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Processor {
+    /// What its cores and the quotas of its control groups allow.
+    pub limit: u32,
+    /// What it has used.
+    pub used: u32,
+    /// What it could have had beside that: within its limit, and while its machine was idle.
+    pub spare: u32,
+}
+
+impl Processor {
+    pub(crate) fn capacity(self) -> u64 {
+        u64::from(self.used) + u64::from(self.spare)
+    }
+
+    pub(crate) fn cores(self) -> u64 {
+        self.limit.div_ceil(1_000).max(1).into()
+    }
+}
+
 /// A node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
@@ -91,6 +128,8 @@ pub struct Node {
     pub is_on_probation: bool,
     /// The healthy nodes that it reaches, or that reach it, only through others.
     pub detours: BTreeSet<NodeId>,
+    /// `None`: it was not asked, or cannot tell.
+    pub processor: Option<Processor>,
 }
 
 impl Node {
@@ -107,6 +146,7 @@ impl Node {
             is_delayed: false,
             is_on_probation: false,
             detours: BTreeSet::new(),
+            processor: None,
         }
     }
 
@@ -143,29 +183,38 @@ pub struct Shard {
     pub load: u64,
     /// Of these, those of other gateways than its leader.
     pub remote: Vec<(NodeId, u64)>,
-    /// Its first key stays a boundary.
-    pub sticky: bool,
+    /// The starts of its ranges that somebody has asked for.
+    pub boundaries: Vec<Key>,
+    /// Its keys were chosen by the transactions that use them.
+    pub is_grouped: bool,
     /// It takes part in a merge.
     pub merging: bool,
     /// Its leader was placed by hand.
     pub pinned: bool,
-    /// From [`Memory`]: it has had little load for [`Policy::merge_after`].
+    /// From [`crate::Memory`]: it has had little load for [`Policy::merge_after`].
     pub is_cold: bool,
-    /// From [`Memory`]: its leader has not measured it yet, and `bytes` is what an earlier one said.
+    /// From [`crate::Memory`]: its leader has not measured it yet, and `bytes` is what an earlier one said.
     pub has_old_size: bool,
-    /// From [`Memory`]: the widest domain that most of its requests come from.
+    /// From [`crate::Memory`]: the widest domain that most of its requests come from.
     pub clients: Option<String>,
+    /// From [`crate::Memory`], if it is grouped: its part of all work, of which a node's fair share is 32.
+    pub heat: u64,
+    /// From [`crate::Memory`]: a merge of it has failed lately.
+    pub backs_off: bool,
 }
 
 impl From<Descriptor> for Shard {
     fn from(at: Descriptor) -> Shard {
         Shard {
+            boundaries: vec![at.ranges.start().to_vec()],
             at,
             applied: 0,
             bytes: None,
             load: 0,
             remote: Vec::new(),
-            sticky: true,
+            is_grouped: false,
+            heat: 0,
+            backs_off: false,
             merging: false,
             pinned: false,
             is_cold: false,
@@ -189,11 +238,12 @@ pub enum Reason {
     Count,
     Weight,
     Operator,
+    Regroup,
 }
 
 impl Reason {
     /// Each with its words. Their places are stored.
-    pub const ALL: [(Reason, &str); 10] = [
+    pub const ALL: [(Reason, &str); 11] = [
         (Reason::Dead, "a replica is on a dead node"),
         (Reason::TooFew, "it has too few replicas"),
         (Reason::Leaving, "a replica is on a node that leaves or is full"),
@@ -204,6 +254,7 @@ impl Reason {
         (Reason::Count, "to balance the number of replicas"),
         (Reason::Weight, "to balance size and load"),
         (Reason::Operator, "an operator asked for it"),
+        (Reason::Regroup, "it is to be merged with a shard that it commits with"),
     ];
 
     /// In words.
@@ -236,12 +287,32 @@ pub struct Survey {
     pub targets: BTreeMap<ShardId, TargetReplicas>,
     /// What is wanted.
     pub policy: Arc<Policy>,
+    /// Empty unless the gateways were asked for their samples.
+    pub traffic: Arc<Traffic>,
+    /// From [`crate::Memory`]: shards are being regrouped, which would soon upset any balance.
+    pub is_regrouping: bool,
 }
 
 impl Survey {
     /// Has the leader of every shard answered?
     pub fn is_complete(&self) -> bool {
-        leave_no_gap(self.shards.iter().map(|s| &s.at.range))
+        leave_no_gap(self.shards.iter().flat_map(|s| &s.at.ranges))
+    }
+
+    pub(crate) fn has_traffic(&self) -> bool {
+        (1..=self.traffic.rate()).contains(&self.policy.regroup_load)
+    }
+
+    /// A merge waits for all members and gateways, so none of them may be slow.
+    pub(crate) fn regroups(&self) -> bool {
+        let is_impaired = |node: &Node| node.is_on_probation || node.is_delayed || !node.detours.is_empty();
+        self.has_traffic()
+            && !self.nodes.values().any(|node| node.health == Health::Suspect || is_impaired(node))
+    }
+
+    /// The voters that a shard has, or is moving to.
+    pub(crate) fn destination<'a>(&'a self, shard: &'a Shard) -> &'a [NodeId] {
+        self.targets.get(&shard.at.shard).map_or(&shard.at.members.voters, |target| &target.voters)
     }
 
     /// The shards that have a replica on a node, or are about to.
@@ -258,69 +329,4 @@ impl Survey {
         hot.truncate(max);
         hot
     }
-}
-
-#[derive(Default)]
-struct Remembered {
-    bytes: u64,
-    load: u64,
-    /// The last survey at which it was not cold.
-    warm: Timestamp,
-    clients: Option<String>,
-    leader: Option<NodeId>,
-    /// When that leader was seen first: it has counted no load yet.
-    led_since: Timestamp,
-}
-
-/// What the allocator keeps from one survey to the next (PL3). Losing it costs a few moves.
-#[derive(Default)]
-pub struct Memory(BTreeMap<ShardId, Remembered>);
-
-impl Memory {
-    /// Replaces sizes and loads by those that count, and says which shards are cold and where their clients are.
-    pub fn steady(&mut self, survey: &mut Survey) {
-        const COUNTED_AFTER: Duration = Duration::from_secs(12);
-        let steady = |old: u64, new: u64| if old.abs_diff(new) > old / 4 { new } else { old };
-        let now = survey.now;
-        let age = |of: Timestamp| Duration::from_micros(now.micros().saturating_sub(of.micros()));
-        let mut before = if survey.is_complete() { std::mem::take(&mut self.0) } else { BTreeMap::new() };
-        for shard in &mut survey.shards {
-            let new = || Remembered { warm: now, leader: shard.at.leader, ..Remembered::default() };
-            let kept = self
-                .0
-                .entry(shard.at.shard)
-                .or_insert_with(|| before.remove(&shard.at.shard).unwrap_or_else(new));
-            if kept.leader != shard.at.leader {
-                (kept.leader, kept.led_since) = (shard.at.leader, now);
-            }
-            if age(kept.led_since) >= COUNTED_AFTER {
-                kept.load = steady(kept.load, shard.load);
-                kept.clients = clients(shard, &survey.nodes, kept.clients.as_deref());
-            }
-            kept.bytes = steady(kept.bytes, shard.bytes.unwrap_or(kept.bytes));
-            let is_warm =
-                survey.policy.split_load > 0 && kept.load.max(shard.load) > survey.policy.split_load / 8;
-            if is_warm {
-                kept.warm = now;
-            }
-            shard.is_cold = !is_warm && age(kept.warm) >= survey.policy.merge_after;
-            shard.has_old_size = shard.bytes.is_none();
-            (shard.bytes, shard.load, shard.clients) = (Some(kept.bytes), kept.load, kept.clients.clone());
-        }
-    }
-}
-
-/// The domain that sends two thirds of the requests, or did and still sends half.
-fn clients(shard: &Shard, nodes: &BTreeMap<NodeId, Node>, before: Option<&str>) -> Option<String> {
-    let local = shard.load.saturating_sub(shard.remote.iter().map(|r| r.1).sum());
-    let mut domains: BTreeMap<&str, u64> = BTreeMap::new();
-    for (node, load) in shard.remote.iter().copied().chain(shard.at.leader.map(|n| (n, local))) {
-        *domains.entry(nodes.get(&node)?.locality.widest()?).or_default() += load;
-    }
-    let (domain, load) = domains.into_iter().max_by_key(|(_, load)| *load)?;
-    let needed = match before == Some(domain) {
-        true => shard.load.max(CLIENTS_LOAD_MIN) / 2,
-        false => (shard.load * 2 / 3).max(CLIENTS_LOAD_MIN),
-    };
-    (load >= needed).then(|| domain.to_string())
 }

@@ -10,11 +10,18 @@ use isochrone_env::SplitMix64;
 
 use crate::*;
 
+mod regroup;
+
+fn set_sticky(shard: &mut Shard, is_sticky: bool) {
+    shard.boundaries = Vec::from_iter(is_sticky.then(|| shard.at.ranges.start().to_vec()));
+}
+
 struct Cluster {
     is: Survey,
     memory: Memory,
     /// Shards whose leader is new: the next survey has no size for them.
     unmeasured: BTreeSet<ShardId>,
+    last_id: u64,
 }
 
 impl Cluster {
@@ -27,7 +34,8 @@ impl Cluster {
                 (KeyRange::new(key(n), key(n + 1)), Vec::from_iter((1..=holders).map(NodeId)).into());
             let at = Descriptor {
                 shard: ShardId(u64::from(n) + 1),
-                range,
+                founding_key: key(n),
+                ranges: range.into(),
                 epoch: 1,
                 members,
                 leader: Some(NodeId(1)),
@@ -42,9 +50,11 @@ impl Cluster {
             nodes: (1..).map(NodeId).zip(localities.iter().map(node)).collect(),
             shards: (0..shards).map(shard).collect(),
             targets: BTreeMap::new(),
+            traffic: Arc::default(),
+            is_regrouping: false,
             policy: Arc::new(Policy::new(all, &BTreeMap::new())),
         };
-        Cluster { is, memory: Memory::default(), unmeasured: BTreeSet::new() }
+        Cluster { is, memory: Memory::default(), unmeasured: BTreeSet::new(), last_id: shards.into() }
     }
 
     fn node(&mut self, node: u32) -> &mut Node {
@@ -70,7 +80,7 @@ impl Cluster {
             let leader = at.leader;
             if let Some(TargetReplicas { voters, .. }) = plan.moves.get(&at.shard) {
                 assert!(
-                    voters.len() >= at.members.voters.len().min(seen.policy.zone(&at.range.start).replicas),
+                    voters.len() >= at.members.voters.len().min(seen.policy.zone(at.ranges.start()).replicas),
                     "PL1"
                 );
                 for new in voters.iter().filter(|n| !at.members.contains(**n)) {
@@ -84,13 +94,33 @@ impl Cluster {
             self.unmeasured.extend((at.leader != leader).then_some(at.shard));
         }
         assert!(arriving.values().all(|n| *n <= seen.policy.moves_per_node));
-        for (left, right) in &plan.merges {
+        for Merge { left, right, groups } in &plan.merges {
             assert_eq!(left.members, right.members);
-            let at = self.is.shards.iter().position(|s| s.at == *left).unwrap();
-            let (right, left) = (self.is.shards.remove(at + 1), &mut self.is.shards[at]);
-            left.at.range.end = right.at.range.end;
+            let right = self.is.shards.extract_if(.., |s| s.at == *right).next().unwrap();
+            let left = self.is.shards.iter_mut().find(|s| s.at == *left).unwrap();
+            left.at.ranges = left.at.ranges.union(&right.at.ranges);
             left.bytes = left.bytes.zip(right.bytes).map(|(a, b)| a + b);
+            left.is_grouped |= groups;
+            left.boundaries.extend(right.boundaries);
+            assert!(left.boundaries.iter().all(|key| left.at.ranges.has_start(key)), "PL5");
         }
+        for (at, keys, _) in &plan.splits {
+            let left = self.is.shards.iter_mut().find(|s| s.at == *at).unwrap();
+            assert!(at.ranges.contains_set(keys) && !keys.is_empty() && *keys != at.ranges);
+            let ranges = if keys.contains(&at.founding_key) { at.ranges.without(keys) } else { keys.clone() };
+            (left.at.ranges, left.is_grouped) = (at.ranges.without(&ranges), true);
+            self.last_id += 1;
+            let boundaries = left.boundaries.extract_if(.., |key| ranges.contains(key)).collect();
+            let at = Descriptor {
+                shard: ShardId(self.last_id),
+                founding_key: ranges.start().to_vec(),
+                ranges,
+                ..at.clone()
+            };
+            let right = Shard { at, boundaries, ..left.clone() };
+            self.is.shards.push(right);
+        }
+        self.is.shards.sort_by(|a, b| a.at.ranges.cmp(&b.at.ranges));
         plan != Plan::default()
     }
 
@@ -131,7 +161,7 @@ fn random_clusters_settle_and_noise_moves_nothing_for_an_hour() {
         for shard in &mut cluster.is.shards {
             shard.bytes = Some(random.below(128 << 20) >> random.below(8));
             shard.load = 100 * random.below(2) * (4 + random.below(30));
-            shard.sticky = random.below(2) == 0;
+            set_sticky(shard, random.below(2) == 0);
         }
         cluster.node(2).health =
             [Health::Live, Health::Dead, Health::Suspect, Health::Full][random.below(4) as usize];
@@ -176,13 +206,15 @@ fn a_silent_node_is_waited_for_and_a_dead_one_replaced() {
 fn repair_ends_while_the_last_shard_splits_faster_than_shards_move() {
     let mut cluster = Cluster::new(&[""; 4], 10, 3, &[("moves_per_node", "1")]);
     cluster.node(2).health = Health::Dead;
-    cluster.is.shards.iter_mut().for_each(|s| s.sticky = true);
+    cluster.is.shards.iter_mut().for_each(|s| set_sticky(s, true));
     cluster.round(|| 100);
     assert!(!cluster.is.shards[0].at.members.contains(NodeId(2)), "the meta range is first");
     for n in 200..260 {
         let left = cluster.is.shards.last_mut().unwrap();
         let mut right = left.clone();
-        (left.at.range.end, right.at.range.start) = (table_prefix(n), table_prefix(n));
+        left.at.ranges = left.at.ranges.within(&KeyRange::new([], table_prefix(n)));
+        right.at.ranges = right.at.ranges.without(&left.at.ranges);
+        set_sticky(&mut right, true);
         right.at.shard = ShardId(u64::from(n));
         cluster.is.shards.push(right);
         if n % 3 == 0 {
@@ -224,7 +256,7 @@ fn large_shards_and_hot_leaders_are_spread_and_pinned_ones_stay() {
 fn only_small_cold_neighbours_are_merged() {
     let mut cluster = Cluster::new(&[""; 5], 10, 3, &[]);
     cluster.settle();
-    cluster.is.shards.iter_mut().for_each(|s| s.sticky = s.at.shard.0 == 9);
+    cluster.is.shards.iter_mut().for_each(|s| set_sticky(s, s.at.shard.0 == 9));
     (cluster.is.shards[3].load, cluster.is.shards[6].bytes) = (1_000, Some(64 << 20));
     cluster.settle();
     assert_eq!(Vec::from_iter(cluster.is.shards.iter().map(|s| s.at.shard.0)), [1, 2, 4, 5, 7, 8, 9]);
@@ -237,7 +269,8 @@ fn neighbours_that_wait_for_their_size_are_neither_parted_nor_merged() {
     cluster.settle();
     assert_eq!(holders(&cluster), [1, 1, 2, 2]);
     // The first cannot move, so balancing has only the pair to choose from.
-    (cluster.is.shards[0].merging, cluster.is.shards[2].sticky) = (true, false);
+    cluster.is.shards[0].merging = true;
+    set_sticky(&mut cluster.is.shards[2], false);
     // The third joins the second, is measured, and merges.
     for expected in [&[1, 1, 1, 2][..], &[1, 1, 1, 2], &[1, 1, 2]] {
         cluster.round(|| 100);
@@ -362,7 +395,7 @@ fn a_lower_replica_count_keeps_no_drained_node() {
 #[test]
 fn the_status_has_every_key_whichever_leaders_answer() {
     let whole = Cluster::new(&["", "", ""], 5, 3, &[]).is;
-    let locate = |key: &[u8]| whole.shards.iter().map(|s| s.at.clone()).find(|at| at.range.contains(key));
+    let locate = |key: &[u8]| whole.shards.iter().map(|s| s.at.clone()).find(|at| at.ranges.contains(key));
     for answering in 0..32 {
         let (mut survey, has_answered) =
             (whole.clone(), |at: &Descriptor| answering >> (at.shard.0 - 1) & 1 == 1);
@@ -370,7 +403,8 @@ fn the_status_has_every_key_whichever_leaders_answer() {
         let lost = whole.shards.iter().map(|s| Some(s.at.clone())).filter(|at| !at.iter().any(has_answered));
         assert!(survey.missing(locate).into_iter().map(|keys| keys.last_known).eq(lost));
         let unknown = survey.missing(|_| None);
-        let ranges = survey.shards.iter().map(|s| &s.at.range).chain(unknown.iter().map(|keys| &keys.range));
+        let ranges =
+            survey.shards.iter().flat_map(|s| &s.at.ranges).chain(unknown.iter().map(|keys| &keys.range));
         assert!(leave_no_gap(ranges));
     }
 }

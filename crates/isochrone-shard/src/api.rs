@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, ShardId, Timestamp, TxnId, Value};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, RangeSet, ShardId, Timestamp, TxnId, Value};
 pub use isochrone_kv::{BoxFuture, Computed, Conflict, LockMode, ReadAs};
 
 use crate::reads::changes::{ChangePage, ChangeRequest};
@@ -464,11 +464,16 @@ pub trait ShardClient: Send + Sync {
         false
     }
 
-    /// The shards of a key range, in key order: the ranges to cut pieces by.
+    /// The ranges of shards that a key range runs through, in key order.
     fn route(&self, range: &KeyRange) -> Vec<KeyRange>;
 
-    /// The range of the shard that a key lives on.
-    fn route_key(&self, key: &[u8]) -> KeyRange;
+    /// The one of them that holds a key.
+    fn route_key(&self, key: &[u8]) -> KeyRange {
+        self.shard_ranges(key).range_of(key).map_or_else(KeyRange::all, KeyRange::clone)
+    }
+
+    /// All ranges of the shard that a key lives on, or all keys if that is not known.
+    fn shard_ranges(&self, key: &[u8]) -> RangeSet;
 }
 
 /// What a shard's own scan, or a reader that waited too long, asks of the transaction layer (R18): recover this

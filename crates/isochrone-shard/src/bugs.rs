@@ -52,6 +52,13 @@ isochrone_base::bugs! {
     "frozen-shard-applies" [SIM1 SIM2 SIM7 SIM14 SIM6 T1] "the right half of a merge serves and writes on";
     "merge-forgets-reads" [SIM30] "a merge keeps the read limit and timestamp cache of its left half only";
     "merge-loses-records" [T1 T3 T9 T10 SIM0 SIM2 SIM3 SIM7] "a merge drops the records of its right half";
+    "merge-loses-prepares" [T1 T2] "a merge drops the prepared pieces of its right half";
+    "logged-commit-may-fail" [SIM31] "the Commit of a merge is logged although it will be rejected";
+    "merge-removes-a-boundary" [M6] "a merge joins two ranges that somebody has split";
+    "validated-range-may-leave" [T6] "an entry is applied although a range that it validated has left";
+    "split-parts-a-body" [T16] "a split takes keys from the middle of a staged piece";
+    "lowest-key-shows-a-merge" [M5] "a replica is removed because its lowest key has changed its shard";
+    "old-keys-kept" [SN6] "a replica keeps its old keys while its snapshot is refused";
     "quiet-shard-not-fenced" [SIM20] "the new leader of a quiet shard serves without a fence";
     "quiet-ends-without-limit" [SIM20]
         "the entry that wakes a quiet shard does not raise the read limit to what was closed";

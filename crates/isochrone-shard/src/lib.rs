@@ -39,6 +39,7 @@ pub use activity::Activity;
 pub use config::Config;
 pub use lifecycle::admin::Admin;
 pub use lifecycle::handover::{HAND_OVER_MAX, IDLE_WAIT_MAX};
+pub use lifecycle::split::Cut;
 pub use lifecycle::usage::Usage;
 pub use reads::follower::{Closed, ClosedNews};
 pub use replica::apply::CLEAR_KEYS_MAX;

@@ -12,7 +12,7 @@ use std::sync::{Arc, RwLock, Weak};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, KeyRange, LogIndex, Members, ShardId, bank, keyspace};
+use isochrone_base::{Bytes, Key, KeyRange, LogIndex, Members, RangeSet, ShardId, bank, keyspace};
 use isochrone_kv::sequence::{Append, Rows, Scan, Wakeups, head_of};
 use isochrone_storage::mvcc::Space;
 use isochrone_storage::{Snapshot, WriteBatch};
@@ -88,17 +88,20 @@ impl Signals {
         }
     }
 
-    pub(crate) fn raise_all_in(&self, range: &KeyRange) {
+    pub(crate) fn raise_all_in(&self, ranges: &RangeSet) {
         let signals = read(&self.open);
-        let from = signals.range::<[u8], _>((Bound::Included(&range.start[..]), Bound::Unbounded));
-        let open = from.take_while(|(key, _)| range.contains(key)).filter_map(|(_, signal)| signal.upgrade());
-        open.for_each(|signal| signal.notify_waiters());
+        for range in ranges {
+            let from = signals.range::<[u8], _>((Bound::Included(&range.start[..]), Bound::Unbounded));
+            let open =
+                from.take_while(|(key, _)| range.contains(key)).filter_map(|(_, signal)| signal.upgrade());
+            open.for_each(|signal| signal.notify_waiters());
+        }
     }
 
     /// This node has begun to serve these keys.
-    pub(crate) fn served(&self, range: &KeyRange) {
-        self.raise_all_in(range);
-        self.wakeups.served.add(range.clone());
+    pub(crate) fn served(&self, ranges: &RangeSet) {
+        self.raise_all_in(ranges);
+        ranges.iter().for_each(|range| self.wakeups.served.add(range.clone()));
     }
 
     /// The writes of a piece have become versions, in a shard that this node leads.
@@ -129,7 +132,7 @@ impl Replicated {
         versions: &mut Versions,
         effect: &mut Effect,
     ) -> Outcome {
-        if !self.range.contains_range(&KeyRange::prefix(&sequence)) {
+        if !self.ranges.contains_range(&KeyRange::prefix(&sequence)) {
             return Outcome::Rejected("the sequence is not in the shard");
         }
         if number.checked_sub(1) != Some(head) && !bank::has("entry-number-not-checked") {
@@ -174,7 +177,7 @@ impl Shard {
     /// Lets the readers of a leaving replica turn to the leader.
     pub(crate) fn signal_if_leaving(&self, g: &Inner) {
         if self.is_leaving(g) {
-            self.config.activity.signals.raise_all_in(&g.repl.range);
+            self.config.activity.signals.raise_all_in(&g.repl.ranges);
         }
     }
 
@@ -233,7 +236,7 @@ impl Shards {
         let snapshot = self.engine.snapshot();
         // Looked at afterwards: a replica is retired before its rows are cleared.
         let g = shard.lock();
-        let is_whole = !g.retired && g.stopped.is_none() && g.repl.range.contains(sequence);
+        let is_whole = !g.retired && g.stopped.is_none() && g.repl.ranges.contains(sequence);
         (is_whole && !shard.is_leaving(&g))
             .then(|| Arc::new(SequenceRows { sequence: sequence.to_vec(), snapshot }) as Arc<dyn Rows>)
     }
@@ -294,7 +297,7 @@ impl LocalShards {
             let blocked = {
                 let mut g = shard.lock();
                 self.heard(shard.served(&g))?;
-                if !g.repl.range.contains(sequence) {
+                if !g.repl.ranges.contains(sequence) {
                     return Err(shard.not_here(sequence));
                 }
                 if g.written >= index {

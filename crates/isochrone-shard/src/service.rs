@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, LogIndex, ShardId, Timestamp, TxnId};
+use isochrone_base::{Key, KeyRange, LogIndex, RangeSet, ShardId, Timestamp, TxnId};
 use isochrone_env::Timer;
 
 use crate::api::{
@@ -706,12 +706,12 @@ impl ShardClient for LocalShards {
             let mut todo: Vec<ReadSpan> = spans.into_iter().filter(|s| !s.range.is_empty()).collect();
             while let Some(first) = todo.first() {
                 // Everything that lies on the shard of the first span, in one step.
-                let shard_range = self.route_key(&first.range.start);
+                let ranges = self.shard_ranges(&first.range.start);
                 let (mut here, mut rest) = (Vec::new(), Vec::new());
                 for s in todo {
-                    if shard_range.contains_range(&s.range) {
+                    if ranges.contains_range(&s.range) {
                         here.push(s);
-                    } else if s.range.overlaps(&shard_range) {
+                    } else if ranges.overlaps(&s.range) {
                         let parts = self.cut(&s.range)?;
                         rest.extend(parts.into_iter().map(|range| ReadSpan { range, seen: s.seen }));
                     } else {
@@ -833,8 +833,8 @@ impl ShardClient for LocalShards {
         self.shards.ranges(range)
     }
 
-    fn route_key(&self, key: &[u8]) -> KeyRange {
-        self.shards.ranges(&KeyRange::point(key)).into_iter().next().unwrap_or_else(KeyRange::all)
+    fn shard_ranges(&self, key: &[u8]) -> RangeSet {
+        self.shards.ranges_of_key(key).unwrap_or_else(|| KeyRange::all().into())
     }
 }
 

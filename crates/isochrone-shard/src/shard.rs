@@ -34,7 +34,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use isochrone_base::{
-    Key, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId, bank,
+    Key, KeyRange, LogIndex, Members, NodeId, PieceNo, RangeSet, ShardId, Term, Timestamp, TxnId, bank,
 };
 use isochrone_clock::Hlc;
 use isochrone_storage::Engine;
@@ -468,8 +468,8 @@ impl Shard {
     }
 
     /// Its keys.
-    pub fn range(&self) -> KeyRange {
-        self.lock().repl.range.clone()
+    pub fn ranges(&self) -> RangeSet {
+        self.lock().repl.ranges.clone()
     }
 
     /// This node leads the shard from now on, in this term. It serves once an entry of the term was applied (R1).
@@ -576,7 +576,7 @@ impl Shard {
         g.serving_since_ns = self.clock.monotonic_ns();
         self.serving_term.store(g.term, Ordering::Release);
         g.wake(SERVE);
-        self.config.activity.signals.served(&g.repl.range);
+        self.config.activity.signals.served(&g.repl.ranges);
         self.config.activity.changed.notify();
     }
 
@@ -584,7 +584,7 @@ impl Shard {
     pub(crate) fn retire(&self) {
         self.follow(None);
         self.lock().retired = true;
-        self.config.activity.signals.raise_all_in(&self.range());
+        self.config.activity.signals.raise_all_in(&self.ranges());
         self.config.activity.forget(self.id);
         // Whoever is writing for it is done when this returns.
         drop(self.applying.lock().expect("nothing panics while entries are applied"));
@@ -598,7 +598,7 @@ impl Shard {
             g.stopped = Some(reason.to_string());
         }
         g.waiters.clear();
-        self.config.activity.signals.raise_all_in(&g.repl.range);
+        self.config.activity.signals.raise_all_in(&g.repl.ranges);
         self.config.activity.changed.notify();
     }
 

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use isochrone_base::codec::DecodeError;
 use isochrone_base::ids::{INIT_INDEX, INIT_TERM};
 use isochrone_base::{
-    Bytes, ClusterVersion, Event, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term,
+    Bytes, ClusterVersion, Event, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, RangeSet, ShardId, Term,
     Timestamp, TxnId, keyspace, version,
 };
 use isochrone_clock::Hlc;
@@ -44,8 +44,12 @@ pub struct ShardMeta {
     /// Its id.
     pub shard: ShardId,
     /// Its keys.
-    pub range: KeyRange,
-    /// Counts the changes of its range and of its members.
+    pub ranges: RangeSet,
+    /// The key that it holds for life (M5).
+    pub founding_key: Key,
+    /// Placement has chosen its keys by the transactions that use them.
+    pub is_grouped: bool,
+    /// Counts the changes of its keys and of its members.
     pub epoch: u64,
     /// Last applied index that the engine holds.
     pub applied: LogIndex,
@@ -59,8 +63,8 @@ pub struct ShardMeta {
     pub campaign: bool,
     /// Who leads it, as far as this replica knows.
     pub leader: Option<NodeId>,
-    /// Its first key stays a boundary.
-    pub sticky: bool,
+    /// The starts of its ranges that somebody has asked for (M6).
+    pub boundaries: Arc<[Key]>,
     /// The last step of a merge that has not ended.
     pub merge: Option<(MergeStep, MergeId)>,
 }
@@ -106,10 +110,12 @@ pub struct RecordInfo {
 #[derive(Default)]
 pub(crate) struct Map {
     pub(crate) by_id: BTreeMap<ShardId, Arc<Shard>>,
-    /// By first key; with the first key behind.
+    /// The ranges under which each shard stands in `by_start`.
+    listed: BTreeMap<ShardId, RangeSet>,
+    /// Each range by its first key, with its shard and its end.
     by_start: BTreeMap<Key, (Arc<Shard>, Key)>,
     /// Snapshots and removals under way, and those that a crash or damage interrupted: the keys whose versions nobody can trust.
-    pub(crate) installing: BTreeMap<ShardId, Vec<KeyRange>>,
+    pub(crate) installing: BTreeMap<ShardId, RangeSet>,
     /// Shards that had a replica here, which left its group.
     pub(crate) removed: BTreeSet<ShardId>,
     /// See [`Shards::absorbed`].
@@ -117,15 +123,29 @@ pub(crate) struct Map {
 }
 
 impl Map {
+    /// Adds a shard, or follows a change of its keys.
     pub(crate) fn insert(&mut self, shard: Arc<Shard>) {
-        let range = shard.range();
-        self.by_id.insert(shard.id(), shard.clone());
-        self.by_start.insert(range.start, (shard, range.end));
+        self.remove(shard.id);
+        let ranges = shard.ranges();
+        for range in &ranges {
+            self.by_start.insert(range.start.clone(), (shard.clone(), range.end.clone()));
+        }
+        self.listed.insert(shard.id, ranges);
+        self.by_id.insert(shard.id, shard);
     }
 
     pub(crate) fn remove(&mut self, shard: ShardId) {
         self.by_id.remove(&shard);
-        self.by_start.retain(|_, (s, _)| s.id() != shard);
+        for range in &self.listed.remove(&shard).unwrap_or_default() {
+            if self.by_start.get(&range.start).is_some_and(|(s, _)| s.id == shard) {
+                self.by_start.remove(&range.start);
+            }
+        }
+    }
+
+    /// The replicas that have some of these keys. A split that is not yet visible has not taken any away.
+    pub(crate) fn overlapping<'a>(&'a self, keys: &'a RangeSet) -> impl Iterator<Item = &'a Arc<Shard>> {
+        self.listed.iter().filter(|(_, ranges)| keys.overlaps_set(ranges)).map(|(id, _)| &self.by_id[id])
     }
 
     fn at(&self, key: &[u8]) -> Option<(&Key, &(Arc<Shard>, Key))> {
@@ -181,7 +201,9 @@ impl Shard {
         let g = self.lock();
         ShardMeta {
             shard: self.id,
-            range: g.repl.range.clone(),
+            ranges: g.repl.ranges.clone(),
+            founding_key: g.repl.founding_key.clone(),
+            is_grouped: g.repl.is_grouped,
             epoch: g.repl.epoch,
             applied: g.written,
             applied_term: g.repl.applied_term,
@@ -189,8 +211,8 @@ impl Shard {
             truncate_to: g.repl.truncate_to,
             campaign: false,
             leader: g.leader,
-            sticky: g.repl.sticky,
-            merge: g.repl.merge,
+            boundaries: g.repl.boundaries.clone(),
+            merge: g.repl.merge.clone(),
         }
     }
 }
@@ -252,7 +274,7 @@ impl Shards {
         }
         let mut batch = WriteBatch::new();
         for new in initial {
-            let mut repl = Replicated::new(new.shard, new.range.clone());
+            let mut repl = Replicated::new(new.shard, new.range.clone().into());
             repl.members = new.voters.clone().into();
             (repl.applied, repl.truncate_to) = (new.applied, new.applied);
             repl.applied_term = if new.applied == 0 { 0 } else { INIT_TERM };
@@ -385,6 +407,12 @@ impl Shards {
         self.read_map().at(key).map(|(_, (shard, _))| shard.clone())
     }
 
+    /// All ranges of that shard.
+    pub(crate) fn ranges_of_key(&self, key: &[u8]) -> Option<RangeSet> {
+        let map = self.read_map();
+        map.at(key).map(|(_, (shard, _))| map.listed[&shard.id].clone())
+    }
+
     /// The shard that the upper end of a range lives on.
     pub(crate) fn of_end(&self, range: &KeyRange) -> Option<Arc<Shard>> {
         let map = self.read_map();
@@ -482,7 +510,7 @@ impl Shards {
             })?;
             return Ok(ApplyResult::Applied { created: None, led_here: false });
         }
-        s.apply(index, term, payload, batch, &|id| self.get(id).map(|s| s.range()))
+        s.apply(index, term, payload, batch, &|id| self.get(id).map(|s| s.ranges()))
     }
 
     /// The batch that holds the entries of this shard up to `index` is visible in the engine.
@@ -590,18 +618,24 @@ impl Shards {
         self.engine.wait_for_compaction();
         let Some(s) = self.get(shard) else { return Ok(None) };
         let _applying = s.applying.lock().expect("nothing panics while entries are applied");
-        let (range, threshold) = {
+        let (ranges, threshold) = {
             let g = s.lock();
             if g.retired {
                 return Ok(None);
             }
-            (g.repl.range.clone(), g.repl.gc_threshold)
+            (g.repl.ranges.clone(), g.repl.gc_threshold)
         };
-        let progress = mvcc::gc(&*self.engine, &range, threshold, mvcc::GcBudget::default(), resume)?;
+        // A pass stays in one range. They go from the last key of the history to the first.
+        let histories = ranges.iter().rev().map(|range| (range, mvcc::history_range(range)));
+        let mut left =
+            histories.filter(|(_, history)| resume.as_ref().is_none_or(|end| history.start < *end));
+        let Some((range, history)) = left.next() else { return Ok(None) };
+        let end = resume.clone().filter(|end| history.contains(end));
+        let progress = mvcc::gc(&*self.engine, range, threshold, mvcc::GcBudget::default(), end)?;
         // What was removed counts as a change, so that the shard is measured again when that is much.
         s.lock().meter.usage.written += progress.batch.bytes() as u64;
         self.engine.write(progress.batch)?;
-        Ok(progress.resume)
+        Ok(progress.resume.or(left.next().map(|_| history.start)))
     }
 
     /// The state of every shard, by id.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use isochrone_base::{KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp};
+use isochrone_base::{LogIndex, Members, NodeId, RangeSet, ShardId, Term, Timestamp};
 
 use crate::lifecycle::merge::{MergeId, MergeStep};
 use crate::shard::Shard;
@@ -13,7 +13,7 @@ pub struct ShardState {
     /// Its id.
     pub shard: ShardId,
     /// Its keys.
-    pub range: KeyRange,
+    pub ranges: RangeSet,
     /// Counts the changes of its range.
     pub epoch: u64,
     /// Last applied index.
@@ -72,11 +72,7 @@ impl Shard {
     /// What inspection shows.
     pub fn state(&self) -> ShardState {
         let mut state = self.state_light();
-        let usage = self.usage();
-        state.bytes = match usage.measured {
-            Some(bytes) => bytes + usage.written,
-            None => isochrone_storage::mvcc::approximate_bytes(&*self.engine, &state.range),
-        };
+        state.bytes = self.bytes_by_range(&state.ranges).iter().sum();
         state
     }
 
@@ -88,14 +84,14 @@ impl Shard {
         let resolved = r.lowest_prepared().map_or(r.closed, |p| r.closed.min(p.prev()));
         ShardState {
             shard: self.id,
-            range: r.range.clone(),
+            ranges: r.ranges.clone(),
             epoch: r.epoch,
             applied: r.applied,
             applied_term: r.applied_term,
             leads: (g.term != 0).then_some(g.term),
             serving: g.serving,
             newest: r.newest,
-            merge: r.merge,
+            merge: r.merge.clone(),
             floor: r.floor,
             closed: r.closed,
             told_closed: g.following.told,

@@ -15,6 +15,7 @@ mod notices;
 mod piggyback;
 mod quiet;
 mod random;
+mod range_sets;
 mod rules;
 mod snapshot;
 mod staged_notices;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use isochrone_base::hash::Fnv64;
 use isochrone_base::memory_usage::MemoryUsage;
-use isochrone_base::{Bytes, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId};
+use isochrone_base::{
+    Bytes, KeyRange, LogIndex, Members, NodeId, PieceNo, RangeSet, ShardId, Term, Timestamp, TxnId,
+};
 use isochrone_node::Node;
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::api::Record;
@@ -110,8 +112,8 @@ struct Seen {
     clock: Timestamp,
     /// Log entries of a shard were compared up to here.
     compared: BTreeMap<ShardId, LogIndex>,
-    /// How far shards had applied when their records were looked at last.
-    recorded: BTreeMap<ShardId, LogIndex>,
+    /// How far shards had applied when their records were looked at last, and their keys then.
+    recorded: BTreeMap<ShardId, (LogIndex, RangeSet)>,
     /// Pieces that had ended here: how, and the state of each shard in which that was first seen.
     ended: FxHashMap<(TxnId, PieceNo), Ends>,
 }
@@ -123,7 +125,7 @@ type Ends = Vec<(Record, Arc<ShardMeta>)>;
 /// the piece, and a replica of the piece's own shard may be behind those. Indexes of different shards say
 /// nothing; epochs order the states of a key.
 fn descends(state: &ShardMeta, from: &ShardMeta) -> bool {
-    state.range.overlaps(&from.range) && (state.epoch, state.applied) >= (from.epoch, from.applied)
+    state.ranges.overlaps_set(&from.ranges) && (state.epoch, state.applied) >= (from.epoch, from.applied)
 }
 
 /// What has been seen of all nodes so far.
@@ -143,6 +145,8 @@ pub(crate) struct Checks {
     pieces: BTreeMap<(TxnId, PieceNo), Piece>,
     commits: BTreeMap<TxnId, Record>,
     nodes: BTreeMap<NodeId, Seen>,
+    /// Transactions whose second piece was seen committed.
+    pub(crate) two_phase: u64,
 }
 
 /// SIM21, SIM22.
@@ -195,7 +199,7 @@ impl Checks {
             let states = node.local.shards().states_light();
             key_space(node.id, &states)?;
             if node.local.is_alone() {
-                is_alone(node.id, states.iter().map(|s| (&s.range, &s.members)).collect())?;
+                is_alone(node.id, states.iter().map(|s| (&s.ranges, &s.members)).collect())?;
             }
             for state in states {
                 let shard = state.shard;
@@ -219,7 +223,7 @@ impl Checks {
                     self.serves(&state, node.id)?;
                     self.told.entry(shard).or_default().binds(node.id, &state)?;
                 }
-                match state.merge {
+                match &state.merge {
                     Some((MergeStep::Freeze, id)) => _ = self.frozen.insert(id.right, state.read_limit),
                     Some((MergeStep::Commit, id)) if self.frozen.get(&id.right) > Some(&state.read_limit) => {
                         return Err(Found::new(
@@ -241,7 +245,7 @@ impl Checks {
                 let highest = self.applied.entry(shard).or_default();
                 *highest = (*highest).max((state.applied, state.applied_term));
                 if has_lease && !matches!(state.merge, Some((MergeStep::Freeze, _))) {
-                    leases.push((state.range, shard, node.id));
+                    leases.extend(state.ranges.iter().map(|range| (range.clone(), shard, node.id)));
                 }
             }
         }
@@ -342,7 +346,9 @@ impl Checks {
             let metas: BTreeMap<_, _> = shards.iter().map(|s| (s.id(), Arc::new(s.meta()))).collect();
             let seen = self.nodes.entry(node.id).or_default();
             // Only entries change records.
-            shards.retain(|s| seen.recorded.get(&s.id()) != Some(&metas[&s.id()].applied));
+            shards.retain(|s| {
+                seen.recorded.get(&s.id()).map(|(applied, _)| applied) != Some(&metas[&s.id()].applied)
+            });
             for info in Shards::records_of(&shards, usize::MAX) {
                 let (at, meta) = ((info.txn, info.piece), &metas[&info.shard]);
                 let ends = seen.ended.entry(at).or_default();
@@ -368,8 +374,12 @@ impl Checks {
                         match known.p {
                             None => {
                                 known.p = Some(p);
-                                // Its entry lies behind what had been applied here at the last look.
-                                if let Some(behind) = seen.recorded.get(&info.shard) {
+                                // Its entry lies behind what had been applied here at the last look, unless a
+                                // merge has brought it.
+                                let own = info.pieces.iter().find(|piece| piece.piece == info.piece);
+                                if let Some((behind, keys)) = seen.recorded.get(&info.shard)
+                                    && own.is_none_or(|piece| keys.contains(&piece.key))
+                                {
                                     fresh.push((info.shard, p, at, *behind));
                                 }
                             }
@@ -382,7 +392,10 @@ impl Checks {
                     end @ (Record::Committed(_) | Record::Aborted) => {
                         ends.extend(here.is_none().then(|| (end, meta.clone())));
                         match known.end {
-                            None => known.end = Some(end),
+                            None => {
+                                known.end = Some(end);
+                                self.two_phase += u64::from(info.piece == 1 && end != Record::Aborted);
+                            }
                             Some(other) if other != end => {
                                 return fail("T1", format!("{end:?}, and {other:?}"));
                             }
@@ -422,7 +435,7 @@ impl Checks {
                 let highest = self.resolved.entry(state.shard).or_default();
                 *highest = (*highest).max((state.resolved, node.id, state.applied));
                 let seen = self.nodes.entry(node.id).or_default();
-                seen.recorded.insert(state.shard, state.applied);
+                seen.recorded.insert(state.shard, (state.applied, state.ranges));
             }
         }
         while self.pieces.len() > PIECES_MAX {
@@ -495,22 +508,25 @@ fn record_hashes(node: &Node) -> BTreeMap<ShardId, u64> {
 fn content_hash(node: &Node, meta: &ShardMeta, records: u64) -> Result<u64, Found> {
     let mut hash = Fnv64::default();
     hash.update(&records.to_be_bytes());
-    for row in mvcc::scan_at(&node.engine.snapshot(), &meta.range, Timestamp::MAX, false) {
-        let row = row.map_err(|e| e.to_string())?;
-        hash.update(&row.key);
-        hash.update(&row.value);
-    }
-    for row in node.engine.scan(&mvcc::Space::Unversioned.range(&meta.range), false) {
-        let (key, value) = row.map_err(|e| e.to_string())?;
-        hash.update(&key);
-        hash.update(&value);
+    for range in &meta.ranges {
+        for row in mvcc::scan_at(&node.engine.snapshot(), range, Timestamp::MAX, false) {
+            let row = row.map_err(|e| e.to_string())?;
+            hash.update(&row.key);
+            hash.update(&row.value);
+        }
+        for row in node.engine.scan(&mvcc::Space::Unversioned.range(range), false) {
+            let (key, value) = row.map_err(|e| e.to_string())?;
+            hash.update(&key);
+            hash.update(&value);
+        }
     }
     Ok(hash.finish())
 }
 
 /// No key belongs to two shards.
 fn key_space(node: NodeId, states: &[ShardState]) -> Result<(), Found> {
-    let mut ranges: Vec<_> = states.iter().map(|s| (&s.range.start, &s.range.end, s.shard)).collect();
+    let mut ranges: Vec<_> =
+        states.iter().flat_map(|s| s.ranges.iter().map(|r| (&r.start, &r.end, s.shard))).collect();
     ranges.sort();
     for pair in ranges.windows(2) {
         let ((_, end, a), (start, _, b)) = (pair[0], pair[1]);
@@ -522,8 +538,8 @@ fn key_space(node: NodeId, states: &[ShardState]) -> Result<(), Found> {
 }
 
 /// N10, of a node that says it is alone.
-fn is_alone(node: NodeId, replicas: Vec<(&KeyRange, &Members)>) -> Result<(), Found> {
-    if replicas.iter().all(|r| r.1.is_only(node)) && leave_no_gap(replicas.iter().map(|r| r.0)) {
+fn is_alone(node: NodeId, replicas: Vec<(&RangeSet, &Members)>) -> Result<(), Found> {
+    if replicas.iter().all(|r| r.1.is_only(node)) && leave_no_gap(replicas.iter().flat_map(|r| r.0)) {
         return Ok(());
     }
     Err(Found::new("N10", format!("node {node} says that it is alone, and holds {replicas:?}")))
@@ -546,9 +562,9 @@ pub(crate) fn at_the_end(nodes: &[Arc<Node>]) -> Result<(), Found> {
                 ));
             }
         }
-        ranges.extend(metas.into_iter().map(|m| (m.shard, m.range)));
+        ranges.extend(metas.into_iter().map(|m| (m.shard, m.ranges)));
     }
-    if leave_no_gap(ranges.values()) {
+    if leave_no_gap(ranges.values().flatten()) {
         Ok(())
     } else {
         Err(Found::new("SIM15", "the shards leave gaps, or overlap"))
@@ -579,7 +595,8 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_alone_is_found() {
-        let (low, high) = (KeyRange::new(Vec::new(), vec![7]), KeyRange::new(vec![7], Vec::new()));
+        let (low, high) =
+            (KeyRange::new(Vec::new(), vec![7]).into(), KeyRange::new(vec![7], Vec::new()).into());
         let (me, two) = (Members::from(vec![NodeId(1)]), Members::from(vec![NodeId(1), NodeId(2)]));
         let id = |replicas| is_alone(NodeId(1), replicas).err().map(|f| f.id);
         assert_eq!(id(vec![(&low, &me), (&high, &me)]), None);

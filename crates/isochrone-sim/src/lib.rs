@@ -132,6 +132,8 @@ pub struct Report {
     pub trace: u64,
     /// Transactions acknowledged.
     pub committed: u64,
+    /// Transactions that were seen to commit in several pieces.
+    pub two_phase: u64,
     /// Transactions reported as aborted.
     pub aborted: u64,
     /// Transactions whose outcome was reported as unknown.
@@ -400,6 +402,7 @@ pub fn run_with(options: Options, sink: Option<Sink>) -> Result<Report, Box<Fail
         faults: world.faults(),
         trace: world.hash(),
         committed: counts.committed,
+        two_phase: run.checks.two_phase,
         aborted: counts.aborted,
         unknown: counts.unknown,
         crashes: run.fleet.crashes,

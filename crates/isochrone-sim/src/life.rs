@@ -132,6 +132,7 @@ impl Life {
             log_end: report.end,
             dir: dir.into(),
             volatile: false,
+            read_processor: None,
             locality: if world.options.regions {
                 format!("region={}", region(id)).parse()?
             } else {
@@ -237,7 +238,7 @@ impl Life {
             .map(|s| {
                 let last = self.node.log.last_index(s.shard).unwrap_or_default();
                 let mark = if s.leads.is_some() { "*" } else { "" };
-                let merge = s.merge.map(|merge| format!(" {merge:?}")).unwrap_or_default();
+                let merge = s.merge.as_ref().map(|merge| format!(" {merge:?}")).unwrap_or_default();
                 format!("{}{mark} of {} at {} of {last}{merge}", s.shard, s.members, s.applied)
             })
             .collect();

@@ -61,6 +61,7 @@ const KINDS: &[Fault] = &[
     Fault::Swap,
     Fault::Move,
     Fault::Merge,
+    Fault::Regroup,
     Fault::Refill,
     Fault::OldCopy,
     Fault::Resize,
@@ -74,6 +75,7 @@ const KINDS: &[Fault] = &[
 const SPARES_DISKS: &[Fault] = &[
     Fault::Move,
     Fault::Merge,
+    Fault::Regroup,
     Fault::Kill,
     Fault::Pause,
     Fault::Clog,
@@ -182,7 +184,7 @@ impl Nemesis {
                 world.fault("replace a node", &[]);
                 world.order(random.below(u64::MAX));
             }
-            Fault::Move | Fault::Merge | Fault::Resize => {
+            Fault::Move | Fault::Merge | Fault::Regroup | Fault::Resize => {
                 let random = SplitMix64::split(random.below(u64::MAX), "meddle");
                 if let Some(life) = fleet.life(node).filter(|_| world.books.are_set_up()) {
                     life.spawn(crate::operator::meddle(world, life.node.clone(), fault, random));

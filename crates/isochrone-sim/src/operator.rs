@@ -8,16 +8,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::version::{LEASE_SUPPORT, NEWEST, PLACEMENT};
-use isochrone_base::{KeyRange, NodeId};
+use isochrone_base::version::{LEASE_SUPPORT, NEWEST, PLACEMENT, RANGE_SETS};
+use isochrone_base::{KeyRange, NodeId, RangeSet, keyspace};
 use isochrone_env::SplitMix64;
-use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
+use isochrone_kv::{Error, KvStore};
 use isochrone_node::Node;
-use isochrone_placement::Target;
+use isochrone_placement::{Merge, Target};
 
 use crate::options::Fault;
 use crate::time::sleep;
+use crate::workload::split::some_key;
 use crate::world::{Phase, World};
 
 /// The pause between two looks is between this and twice as much.
@@ -91,7 +92,38 @@ pub(crate) async fn meddle(world: Arc<World>, node: Arc<Node>, fault: Fault, ran
             let replicas = ["1", "3"][random.below(2) as usize];
             node.cluster.configure(Target::Cluster, &[("num_replicas".into(), Some(replicas.into()))]).await
         }
+        Fault::Regroup => regroup(&node, &random).await,
         _ => node.cluster.unsplit(KeyRange::all()).await,
     };
     world.fault(fault.name(), &[u64::from(node.id.0), u64::from(asked.is_ok())]);
+}
+
+/// Parts random keys from their shard, or merges two random shards. The more there are, the more merge.
+async fn regroup(node: &Node, random: &SplitMix64) -> Result<(), Error> {
+    const SHARDS_MAX: u64 = 24;
+    if !node.cluster.version().has(RANGE_SETS) {
+        return Ok(());
+    }
+    let shards = Vec::from_iter(node.cluster.survey().await?.shards.into_iter().map(|shard| shard.at));
+    if random.below(SHARDS_MAX) < shards.len() as u64 {
+        let [left, right] = [(); 2].map(|()| shards[random.below(shards.len() as u64) as usize].clone());
+        if left == right || left.is_system() || right.is_system() {
+            return Ok(());
+        }
+        // Mostly they are on the same nodes. A merge of others has to be aborted.
+        return node.cluster.begin_merge(&Merge { left, right, groups: true }).await;
+    }
+    let mut ends = Vec::from_iter((0..8).filter_map(|_| some_key(node, random).ok()?));
+    ends.sort_unstable();
+    let keys = match random.below(16) {
+        0 => RangeSet::from_iter(keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix)),
+        _ => {
+            ends.as_chunks().0.iter().map(|[start, end]| KeyRange::new(start.clone(), end.clone())).collect()
+        }
+    };
+    let divided = Vec::from_iter(
+        shards.iter().filter(|shard| shard.ranges.overlaps_set(&keys) && !keys.contains_set(&shard.ranges)),
+    );
+    let Some(shard) = divided.get(random.below(divided.len().max(1) as u64) as usize) else { return Ok(()) };
+    node.cluster.split_off(shard, keys.intersection(&shard.ranges)).await
 }

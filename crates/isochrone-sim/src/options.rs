@@ -106,6 +106,9 @@ pub enum Fault {
     Move,
     /// Shards split when they have a few kilobytes, and all are merged again as soon as they may be.
     Merge,
+    /// Any keys leave their shard, and any two shards on the same nodes merge. Placement regroups at any
+    /// load.
+    Regroup,
     /// Shards hibernate after 200 ms, and are marked as quiet a second after their last entry.
     Hibernate,
     /// A node's log and rows are set aside as damaged, and it starts empty. Only when everybody else is
@@ -188,6 +191,7 @@ impl Fault {
         (Fault::Guests, "guests"),
         (Fault::Move, "move"),
         (Fault::Merge, "merge"),
+        (Fault::Regroup, "regroup"),
         (Fault::Hibernate, "hibernate"),
         (Fault::Refill, "refill"),
         (Fault::OldCopy, "old-copy"),
@@ -264,6 +268,7 @@ impl Fault {
                 | Fault::Misdirected
                 | Fault::Split
                 | Fault::Merge
+                | Fault::Regroup
                 | Fault::Flush
                 | Fault::Collect
                 | Fault::Tuning
@@ -280,7 +285,9 @@ impl Fault {
             Rate::PerMille => 1 + random.below(10),
             // All of them, and some time after the last.
             Rate::Every if self == Fault::Upgrade => 500 << random.below(4),
-            Rate::Every if matches!(self, Fault::Move | Fault::Merge) => 200 << random.below(4),
+            Rate::Every if matches!(self, Fault::Move | Fault::Merge | Fault::Regroup) => {
+                200 << random.below(4)
+            }
             Rate::Every => 1_000 << random.below(5),
             Rate::On => 1,
         }
@@ -640,6 +647,12 @@ impl Options {
     /// The constants of a node.
     pub(crate) fn of_a_node(&self) -> isochrone_node::Tuning {
         let mut tuning = self.tuning.of_a_node();
+        // Otherwise runs would soon have few commits of several shards.
+        let regroup_load = if self.rate(Fault::Regroup) > 0 { "1" } else { "0" };
+        tuning
+            .settings
+            .set(isochrone_placement::Target::Cluster, "regroup_load", Some(regroup_load))
+            .expect("it is a setting");
         let settings = [
             (Fault::Wipe, "dead_after", "5s"),
             (Fault::Merge, "merge_after", "0s"),

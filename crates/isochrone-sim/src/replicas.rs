@@ -37,7 +37,9 @@ impl Replicas {
 
     /// The members of every shard, as whoever had applied most has them.
     pub(crate) fn groups(&self) -> BTreeMap<ShardId, &Members> {
-        let all = current(self.0.values().flatten().collect(), |(_, r)| (&r.range, (r.epoch, r.applied)));
+        let all = current(self.0.values().flatten().collect(), |(_, r)| {
+            (&r.ranges, &r.founding_key, (r.epoch, r.applied))
+        });
         all.into_iter().map(|(shard, replica)| (*shard, &replica.members)).collect()
     }
 
@@ -91,7 +93,9 @@ mod tests {
         let nodes = [1, 2, 3].map(NodeId);
         let replica = ShardMeta {
             shard: ShardId(5),
-            range: KeyRange::all(),
+            ranges: KeyRange::all().into(),
+            founding_key: Vec::new(),
+            is_grouped: false,
             epoch: 1,
             applied: 76,
             applied_term: 6,
@@ -99,7 +103,7 @@ mod tests {
             truncate_to: 0,
             campaign: false,
             leader: None,
-            sticky: true,
+            boundaries: Default::default(),
             merge: None,
         };
         let seen = Replicas([1, 3].map(|n| (NodeId(n), [(replica.shard, replica.clone())].into())).into());

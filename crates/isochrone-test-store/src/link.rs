@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, Timestamp, TxnId};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, RangeSet, Timestamp, TxnId};
 use isochrone_node::cluster::{one_step, pushdown};
 use isochrone_shard::api::{
     AnchorReply, Answers, BoxFuture, Computed, Decision, Error, Fix, FollowUp, LockIf, LockMode, Locked,
@@ -81,7 +81,7 @@ impl ShardClient for Link {
         fn notify_commit(pieces: &[PieceId], c: Timestamp);
         fn follow_up(all: Vec<(PieceId, FollowUp)>) -> BoxFuture<'_, Vec<bool>>;
         fn route(range: &KeyRange) -> Vec<KeyRange>;
-        fn route_key(key: &[u8]) -> KeyRange;
+        fn shard_ranges(key: &[u8]) -> RangeSet;
     }
 
     fn is_remote(&self, _key: &[u8]) -> bool {

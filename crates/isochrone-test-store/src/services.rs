@@ -208,11 +208,11 @@ impl NodeServices for Services {
 
     fn shards(&self, range: KeyRange) -> Reply<'_, Vec<ShardInfo>> {
         let mut states = self.cluster.shards.local.shards().states();
-        states.retain(|state| state.range.overlaps(&range));
-        states.sort_by(|a, b| a.range.start.cmp(&b.range.start));
+        states.retain(|state| state.ranges.overlaps(&range));
+        states.sort_by(|a, b| a.ranges.cmp(&b.ranges));
         reply(Vec::from_iter(states.into_iter().map(|state| ShardInfo {
             shard: state.shard,
-            range: state.range,
+            range: state.ranges.hull(),
             leader: Some(self.cluster.leader(state.shard)),
             replicas: self.cluster.members.keys().copied().collect(),
             first_index: 1,

@@ -395,8 +395,8 @@ async fn attempt(
     }
     .await;
     if result.is_err() {
-        pieces.sort_unstable_by(|a, b| first_key(a).cmp(first_key(b)));
         request.writes = pieces.into_iter().flat_map(|piece| piece.writes).collect();
+        request.writes.sort_by(|a, b| a.key.cmp(&b.key));
     }
     result
 }
@@ -441,8 +441,8 @@ fn piece_ids(piece: &Piece) -> Vec<PieceId> {
 
 /// Is the piece, or what it validates, no longer within one shard (CM2)?
 pub(crate) fn moved(coordinator: &Coordinator, piece: &Piece) -> bool {
-    let shard = coordinator.client.route_key(first_key(piece));
-    let inside = piece.writes.last().is_some_and(|w| shard.contains(&w.key))
+    let shard = coordinator.client.shard_ranges(first_key(piece));
+    let inside = piece.writes.iter().all(|w| shard.contains(&w.key))
         && piece.validate.iter().all(|s| shard.contains_range(&s.range));
     !inside
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use isochrone_base::memory_usage::MemoryUsage;
-use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
+use isochrone_base::{RangeSet, Timestamp, TxnId, bank};
 use isochrone_clock::Hlc;
 use isochrone_env::{Random, Timer};
 use isochrone_kv::Error;
@@ -414,11 +414,10 @@ impl Coordinator {
         })
     }
 
-    /// Cuts spans by shard, in key order; each group lies within the range in front of it.
-    pub(crate) fn by_shard(&self, mut spans: Vec<ReadSpan>) -> Vec<(KeyRange, Vec<ReadSpan>)> {
+    /// Cuts spans by shard, in key order; each group lies within the ranges in front of it.
+    pub(crate) fn by_shard(&self, mut spans: Vec<ReadSpan>) -> Vec<(RangeSet, Vec<ReadSpan>)> {
         spans.sort_unstable_by(|a, b| a.range.cmp(&b.range));
-        let mut out: Vec<(KeyRange, Vec<ReadSpan>)> = Vec::new();
-        let mut parts = Vec::new();
+        let mut out: Vec<(RangeSet, Vec<ReadSpan>)> = Vec::new();
         for span in spans {
             if let Some((shard, group)) = out.last_mut()
                 && shard.contains_range(&span.range)
@@ -426,17 +425,12 @@ impl Coordinator {
                 group.push(span);
                 continue;
             }
-            parts.clear();
-            for shard in self.client.route(&span.range) {
-                let range = shard.intersect(&span.range);
-                if !range.is_empty() {
-                    parts.push((shard, ReadSpan { range, seen: span.seen }));
-                }
-            }
-            for (shard, part) in parts.drain(..) {
-                match out.iter_mut().find(|(s, _)| *s == shard) {
+            let parts = self.client.route(&span.range).into_iter().map(|range| range.intersect(&span.range));
+            for range in parts.filter(|range| !range.is_empty()) {
+                let part = ReadSpan { range, seen: span.seen };
+                match out.iter_mut().find(|(shard, _)| shard.contains_range(&part.range)) {
                     Some((_, group)) => group.push(part),
-                    None => out.push((shard, vec![part])),
+                    None => out.push((self.client.shard_ranges(&part.range.start), vec![part])),
                 }
             }
         }

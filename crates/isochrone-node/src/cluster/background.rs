@@ -9,6 +9,7 @@ use isochrone_net::BoxFuture;
 
 use super::Cluster;
 use super::liveness::support::{EXTEND_EVERY, Support};
+use super::placement::traffic::PERIOD;
 use super::quiet::CLOSE_EVERY;
 
 /// The interval of background tasks that requests may wait for.
@@ -42,7 +43,8 @@ impl Cluster {
                 }
             }),
             self.every(OFTEN, |this| async move { this.locate(this.router.take_stale_keys()).await }),
-            self.every(OFTEN, |this| async move { this.drive_merges().await }),
+            Box::pin(self.clone().drive_merges()),
+            self.every(PERIOD, |this| async move { this.end_period() }),
             self.every(OFTEN, |this| async move {
                 if this.version().has(isochrone_base::version::CONCURRENCY) {
                     this.router.observer.probe(|node| this.is_fenced(node), &this.mesh.delayed_nodes()).await;

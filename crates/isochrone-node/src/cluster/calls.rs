@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
-use isochrone_base::{Bytes, Key, Members, NodeId, ShardId, Timestamp};
+use isochrone_base::{Bytes, Key, Members, NodeId, RangeSet, ShardId, Timestamp};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, TargetReplicas};
 use isochrone_shard::Admin;
@@ -14,7 +14,7 @@ use super::healing::stalls;
 use super::healing::witness::Mark;
 use super::liveness::support::Support;
 use super::message::{
-    Answer, HeldLock, Kind, Message, Reclaim, put_range, put_text, take_bool, take_range, take_text,
+    Answer, HeldLock, Kind, Message, Reclaim, put_shard_keys, put_text, take_bool, take_shard_keys, take_text,
 };
 use super::routes::descriptor;
 use crate::services::error;
@@ -45,6 +45,13 @@ pub(super) enum Call {
     LogEnds,
     /// Make your replica the whole group.
     Force(ShardId),
+    /// Answer: your samples of transactions, and your processor time. This and the next two are of cluster
+    /// version 4.
+    Traffic,
+    /// Part these keys from the others of their shard, which you lead, if it still has this epoch.
+    SplitOff(RangeSet, u64),
+    /// Flush your engine, because a merge is about to wait for that.
+    Flush,
     /// Take leaderships again.
     Undrain,
     /// These shards wait for missing voters, because my log was truncated. Since cluster version 3.
@@ -124,6 +131,13 @@ impl Message for Call {
             Call::Poll(snapshot) => (29, *snapshot).put(out),
             Call::Revoke => out.push(30),
             Call::Undrain => out.push(12),
+            Call::Traffic => out.push(21),
+            Call::SplitOff(keys, epoch) => {
+                out.push(22);
+                keys.encode(out);
+                epoch.put(out);
+            }
+            Call::Flush => out.push(23),
             Call::Checkpoint(key) => {
                 out.push(13);
                 put_bytes(out, key);
@@ -157,6 +171,9 @@ impl Message for Call {
             18 => Call::SendLocks(r.key()?),
             19 => Call::Reclaim(Message::take(r)?),
             20 => Call::CheckLocks,
+            21 => Call::Traffic,
+            22 => Call::SplitOff(RangeSet::decode(r)?, r.u64()?),
+            23 => Call::Flush,
             25 => Call::Extend(r.ts()?),
             26 => Call::Withdraw(r.ts()?),
             27 => Call::CloseLease,
@@ -202,14 +219,23 @@ impl<A: Message, B: Message> Message for (A, B) {
 impl Message for Descriptor {
     fn put(&self, out: &mut Vec<u8>) {
         (self.shard, self.epoch).put(out);
-        put_range(out, &self.range);
+        put_shard_keys(out, &self.ranges, &self.founding_key);
         self.members.encode(out);
         (self.leader, self.term).put(out);
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        let ((shard, epoch), range, members) = (Message::take(r)?, take_range(r)?, Members::decode(r)?);
-        Ok(Descriptor { shard, range, epoch, members, leader: Message::take(r)?, term: r.u64()? })
+        let ((shard, epoch), (ranges, founding_key), members) =
+            (Message::take(r)?, take_shard_keys(r)?, Members::decode(r)?);
+        Ok(Descriptor {
+            shard,
+            ranges,
+            founding_key,
+            epoch,
+            members,
+            leader: Message::take(r)?,
+            term: r.u64()?,
+        })
     }
 }
 
@@ -219,16 +245,29 @@ impl Message for Shard {
         self.at.put(out);
         (self.applied, (self.bytes, self.load)).put(out);
         self.remote.put(out);
-        (self.sticky, self.merging).put(out);
+        if self.is_grouped {
+            (2, self.boundaries.len() as u64).put(out);
+            self.boundaries.iter().for_each(|key| put_bytes(out, key));
+        } else {
+            out.push(u8::from(!self.boundaries.is_empty()));
+        }
+        self.merging.put(out);
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         let at = Descriptor::take(r)?;
-        let ((applied, (bytes, load)), (remote, (sticky, merging))) = Message::take(r)?;
+        let ((applied, (bytes, load)), remote) = Message::take(r)?;
+        let (is_grouped, boundaries) = match r.u8()? {
+            0 => (false, Vec::new()),
+            1 => (false, vec![at.ranges.start().to_vec()]),
+            2 => (true, (0..r.count(1)?).map(|_| r.key()).collect::<Result<_, _>>()?),
+            _ => return Err(DecodeError::Invalid("boundaries")),
+        };
+        let merging = take_bool(r)?;
         if at.members.is_empty() {
             return Err(DecodeError::Invalid("members"));
         }
-        Ok(Shard { applied, bytes, load, remote, sticky, merging, ..at.into() })
+        Ok(Shard { applied, bytes, load, remote, boundaries, is_grouped, merging, ..at.into() })
     }
 }
 
@@ -335,8 +374,11 @@ impl Cluster {
             Call::Reclaim(reclaim) => encode(self.answer_reclaim(from, &reclaim)),
             Call::CheckLocks => encode(self.check_all_locks(from).await),
             Call::Survey => encode(Ok(self.report())),
+            Call::Traffic => encode(Ok(self.report_traffic())),
+            Call::SplitOff(keys, epoch) => encode(self.split_off_here(keys, epoch).await),
+            Call::Flush => encode(self.flush().await),
             Call::Expect(shard) => {
-                if shards.ranges(&shard.range).is_empty() {
+                if shard.ranges.iter().all(|range| shards.ranges(range).is_empty()) {
                     self.groups.expect(shard.shard);
                 }
                 encode(Ok(()))
@@ -381,6 +423,7 @@ mod tests {
             }
             check::<Call>(&bytes);
             check::<Node>(&bytes);
+            check::<isochrone_placement::Sample>(&bytes);
             check::<Shard>(&bytes);
             check::<TargetReplicas>(&bytes);
             check::<Settings>(&bytes);

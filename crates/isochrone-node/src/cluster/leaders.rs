@@ -108,7 +108,7 @@ impl Cluster {
         if self.clock.is_set() && self.mesh.pace() != Pace::Delayed {
             self.local.hand_over(shard).await.map_err(unavailable)?;
             if let Some(leaving) = self.local.shards().get(shard) {
-                self.send_locks(&leaving.range().start, to).await;
+                self.send_locks(leaving.ranges().start(), to).await;
             }
         }
         let moved = self.groups.transfer(shard, to);

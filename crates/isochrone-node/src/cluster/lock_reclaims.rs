@@ -69,7 +69,8 @@ impl Cluster {
     }
 
     async fn reclaim_round(self: Arc<Cluster>, periods: Vec<GracePeriod>) {
-        let reclaim = Reclaim::new(periods.iter().map(|p| p.range.clone()).collect(), self.clock.now());
+        let reclaim =
+            Reclaim::new(periods.iter().flat_map(|p| &p.ranges).cloned().collect(), self.clock.now());
         let mut gateways = vec![self.identity.node];
         gateways.extend(self.network.peers().iter().map(|peer| peer.node));
         gateways.retain(|node| !self.is_fenced(*node) && !bank::has("locks-not-reclaimed"));

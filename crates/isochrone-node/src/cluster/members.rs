@@ -63,7 +63,10 @@ impl Message for GroupStatus {
 
 /// Of each shard that was not merged away, the account that knows most.
 pub(crate) fn freshest(all: Vec<ReplicaStatus>) -> BTreeMap<ShardId, ReplicaStatus> {
-    current(all, |r| (&r.range, (r.epoch, r.term, r.applied))).into_iter().map(|r| (r.shard, r)).collect()
+    current(all, |r| (&r.ranges, &r.founding_key, (r.epoch, r.term, r.applied)))
+        .into_iter()
+        .map(|r| (r.shard, r))
+        .collect()
 }
 
 impl Cluster {

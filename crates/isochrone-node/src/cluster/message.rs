@@ -7,7 +7,9 @@
 //! Any bytes that are not a message are an error, never a panic, and never allocate more than they hold.
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
-use isochrone_base::{Bytes, Key, KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp, TxnId};
+use isochrone_base::{
+    Bytes, Key, KeyRange, LogIndex, Members, NodeId, RangeSet, ShardId, Term, Timestamp, TxnId,
+};
 use isochrone_kv::{ClockInfo, Error, TxnInfo};
 use isochrone_shard::{Closed, ClosedNews};
 
@@ -154,6 +156,30 @@ pub(super) fn put_range(out: &mut Vec<u8>, range: &KeyRange) {
 
 pub(super) fn take_range(r: &mut Reader) -> Result<KeyRange, DecodeError> {
     Ok(KeyRange { start: r.key()?, end: r.key()? })
+}
+
+/// Appends a shard's keys and founding key. Unless they are one range and its start, as all are before
+/// cluster version 4, they follow an empty range.
+pub(super) fn put_shard_keys(out: &mut Vec<u8>, ranges: &RangeSet, founding_key: &[u8]) {
+    match ranges.iter().as_slice() {
+        [only] if only.start == founding_key => put_range(out, only),
+        _ => {
+            put_range(out, &RangeSet::default().hull());
+            ranges.encode(out);
+            put_bytes(out, founding_key);
+        }
+    }
+}
+
+pub(super) fn take_shard_keys(r: &mut Reader) -> Result<(RangeSet, Key), DecodeError> {
+    let (ranges, founding_key) = match take_range(r)? {
+        mark if mark.is_empty() => (RangeSet::decode(r)?, r.key()?),
+        only => (only.clone().into(), only.start),
+    };
+    ranges
+        .contains(&founding_key)
+        .then_some((ranges, founding_key))
+        .ok_or(DecodeError::Invalid("keys of a shard"))
 }
 
 pub(super) fn take_bool(r: &mut Reader) -> Result<bool, DecodeError> {
@@ -422,7 +448,9 @@ pub struct ReplicaStatus {
     /// The shard.
     pub shard: ShardId,
     /// Its keys.
-    pub range: KeyRange,
+    pub ranges: RangeSet,
+    /// The key that it holds for life.
+    pub founding_key: Key,
     /// Counts the changes of its range and of its members.
     pub epoch: u64,
     /// The members of its group.
@@ -437,26 +465,27 @@ pub struct ReplicaStatus {
     pub last_index: LogIndex,
     /// Applied here.
     pub applied: LogIndex,
-    /// About how many bytes its rows take here.
-    pub bytes: u64,
+    /// About the bytes in each of its ranges, or zeros if they were not asked for.
+    pub bytes: Vec<u64>,
 }
 
 impl Message for ReplicaStatus {
     fn put(&self, out: &mut Vec<u8>) {
         put_u64(out, self.shard.0);
-        put_range(out, &self.range);
+        put_shard_keys(out, &self.ranges, &self.founding_key);
         put_u64(out, self.epoch);
         self.members.encode(out);
         self.leader.put(out);
-        for n in [self.term, self.first_index, self.last_index, self.applied, self.bytes] {
-            put_u64(out, n);
+        for n in [self.term, self.first_index, self.last_index, self.applied].iter().chain(&self.bytes) {
+            put_u64(out, *n);
         }
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        let (shard, (ranges, founding_key)) = (ShardId(r.u64()?), take_shard_keys(r)?);
         Ok(ReplicaStatus {
-            shard: ShardId(r.u64()?),
-            range: take_range(r)?,
+            shard,
+            founding_key,
             epoch: r.u64()?,
             members: Members::decode(r)?,
             leader: <Option<NodeId> as Message>::take(r)?,
@@ -464,7 +493,8 @@ impl Message for ReplicaStatus {
             first_index: r.u64()?,
             last_index: r.u64()?,
             applied: r.u64()?,
-            bytes: r.u64()?,
+            bytes: ranges.iter().map(|_| r.u64()).collect::<Result<_, _>>()?,
+            ranges,
         })
     }
 }

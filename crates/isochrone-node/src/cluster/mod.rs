@@ -9,6 +9,7 @@
 //!     readiness  whether clients should come here
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
+//!     sampler    the keys of some of this gateway's transactions, for placement
 //!     pushdown   programs of queries, run over the rows here
 //!     sequences  unversioned rows, and the calls to their sequencers
 //!     liveness   records of nodes in the system keys; schema leases
@@ -62,6 +63,7 @@ mod remote_locks;
 mod removal;
 pub mod router;
 mod routes;
+mod sampler;
 mod sequences;
 pub mod snapshots;
 mod traces;
@@ -576,10 +578,10 @@ impl Cluster {
         if is_misdirected && self.places() {
             // With its right neighbour: the asker may have missed a split.
             let first = self.router.descriptor(&key);
-            let next = first
-                .as_ref()
-                .filter(|d| !d.range.end.is_empty())
-                .and_then(|d| self.router.descriptor(&d.range.end));
+            let range = first.as_ref().and_then(|d| d.ranges.range_of(&key));
+            let next = range
+                .filter(|range| !range.end.is_empty())
+                .and_then(|range| self.router.descriptor(&range.end));
             out.push(router::REDIRECT);
             Vec::from_iter(first.into_iter().chain(next)).put(&mut out);
         }

@@ -158,13 +158,15 @@ impl Cluster {
         let nodes = self.network.peers().into_iter().map(|peer| peer.node).chain([self.identity.node]);
         let candidates = Vec::from_iter(nodes.filter(|node| Some(*node) == new || intent(*node).is_none()));
         let losses = probe.shards.iter().filter_map(|(id, shard)| {
-            let wanted = policy.as_ref().map(|policy| policy.zone(&shard.range.start).replicas);
+            let wanted = policy.as_ref().map(|policy| policy.zone(shard.ranges.start()).replicas);
             let shrinks = wanted.is_some_and(|wanted| wanted < shard.members.voters.len());
             let candidates = if shrinks { &[] } else { &candidates[..] };
             Some((*id, Loss::by_move(&shard.members, old, candidates, |node| probe.fault(node))?))
         });
         let mut losses = report(&Vec::from_iter(losses));
-        if !probe.news.contains_key(&old) && !leave_no_gap(probe.shards.values().map(|shard| &shard.range)) {
+        if !probe.news.contains_key(&old)
+            && !leave_no_gap(probe.shards.values().flat_map(|shard| &shard.ranges))
+        {
             losses
                 .push(format!("some shards have no replica that answers; node {old} may hold the last one"));
         }
@@ -220,7 +222,8 @@ mod tests {
         };
         let leader = ReplicaStatus {
             shard,
-            range: isochrone_base::KeyRange::all(),
+            ranges: isochrone_base::KeyRange::all().into(),
+            founding_key: Vec::new(),
             epoch: 1,
             members: nodes.to_vec().into(),
             leader: Some(nodes[0]),
@@ -228,7 +231,7 @@ mod tests {
             first_index: 1,
             last_index: applied[0],
             applied: applied[0],
-            bytes: 0,
+            bytes: vec![0],
         };
         Probe {
             news: nodes.map(|node| (node, news(node))).into(),

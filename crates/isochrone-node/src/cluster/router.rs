@@ -23,7 +23,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::sync::{read, write};
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, bank, version};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, RangeSet, ShardId, Timestamp, TxnId, bank, version};
 use isochrone_clock::Hlc;
 use isochrone_net::{CallError, Lane, Network};
 use isochrone_placement::Descriptor;
@@ -41,6 +41,7 @@ use super::lock_ledger::LockLedger;
 use super::message::{HeldLock, Kind, Message, Wait};
 use super::observer::Observer;
 use super::routes::{ROUTES_MAX, Routes, descriptor};
+use super::sampler::Sampler;
 
 /// Nodes asked for one request before it is "not served".
 const HOPS_MAX: usize = 4;
@@ -65,6 +66,7 @@ pub struct Router {
     /// Who was heard to lead a shard, where the replica here knows it less well.
     leaders: RwLock<BTreeMap<ShardId, NodeId>>,
     pub(super) ledger: LockLedger,
+    pub(super) sampler: Sampler,
     hops: AtomicU64,
     /// Shards that are known to wait for a missing voter.
     pub(super) stalls: Stalls,
@@ -122,6 +124,7 @@ impl Router {
             routes: RwLock::default(),
             leaders: RwLock::default(),
             ledger: LockLedger::default(),
+            sampler: Sampler::default(),
             hops: AtomicU64::new(0),
             stalls: Stalls::default(),
             observer,
@@ -162,7 +165,7 @@ impl Router {
     /// The shard of a key: by the replica here, or by what was heard if that is newer.
     pub fn descriptor(&self, key: &[u8]) -> Option<Descriptor> {
         let here =
-            self.local.shards().of_key(key).map(|s| descriptor(s.meta())).filter(|d| d.range.contains(key));
+            self.local.shards().of_key(key).map(|s| descriptor(s.meta())).filter(|d| d.ranges.contains(key));
         let routes = read(&self.routes);
         let is_newer = |heard: &&Descriptor| here.as_ref().is_none_or(|here| heard.epoch > here.epoch);
         routes.at(key).filter(is_newer).cloned().or(here)
@@ -419,6 +422,7 @@ impl ShardClient for Router {
         if let Some(answer) = self.here(who, |local| local.get_here(who, key)) {
             return answer;
         }
+        self.sampler.note_read(who.txn, key);
         if self.leads(key) {
             return self.local.get(who, key);
         }
@@ -441,6 +445,7 @@ impl ShardClient for Router {
             return answer;
         }
         let at = if reverse { self.last_part(range) } else { range.start.clone() };
+        self.sampler.note_read(who.txn, &at);
         if range.is_empty() || self.leads(&at) {
             return self.local.scan(who, range, reverse, rows_max, bytes_max);
         }
@@ -455,6 +460,7 @@ impl ShardClient for Router {
         if self.here(who, |local| local.get_here(who, key)).is_some() {
             return Box::pin(std::future::ready(Ok(Answers::default())));
         }
+        self.sampler.note_read(who.txn, key);
         if self.leads(key) {
             return self.local.look_up(who, lookups);
         }
@@ -605,6 +611,7 @@ impl ShardClient for Router {
         let Some(key) = spans.first().map(|s| s.range.start.clone()) else {
             return Box::pin(std::future::ready(Ok(())));
         };
+        self.sampler.note_validated(txn, &spans);
         if self.leads(&key) {
             return self.local.validate(txn, spans, ts);
         }
@@ -615,6 +622,7 @@ impl ShardClient for Router {
     }
 
     fn prepare<'a>(&'a self, piece: Piece) -> BoxFuture<'a, Result<Prepared, Error>> {
+        self.sampler.note_piece(&piece);
         let request = Request::Prepare(piece);
         let key = request.key().to_vec();
         if self.leads(&key) {
@@ -625,6 +633,7 @@ impl ShardClient for Router {
     }
 
     fn commit1<'a>(&'a self, piece: Piece) -> BoxFuture<'a, Result<Prepared, Error>> {
+        self.sampler.note_piece(&piece);
         let request = Request::Commit1(piece);
         let key = request.key().to_vec();
         if self.leads(&key) {
@@ -732,11 +741,11 @@ impl ShardClient for Router {
         parts(range, |key| self.route_key(key))
     }
 
-    fn route_key(&self, key: &[u8]) -> KeyRange {
-        match self.local.shards().of_key(key).filter(|s| s.leads()).map(|s| s.range()) {
-            Some(range) if range.contains(key) => range,
+    fn shard_ranges(&self, key: &[u8]) -> RangeSet {
+        match self.local.shards().of_key(key).filter(|s| s.leads()).map(|s| s.ranges()) {
+            Some(ranges) if ranges.contains(key) => ranges,
             // Not known: a request for it is answered "not served", which makes this node ask around.
-            _ => self.descriptor(key).map_or_else(KeyRange::all, |d| d.range),
+            _ => self.descriptor(key).map_or_else(|| KeyRange::all().into(), |d| d.ranges),
         }
     }
 }

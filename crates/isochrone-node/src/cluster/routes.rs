@@ -7,9 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, ShardId, Term};
+use isochrone_base::{Key, ShardId, Term};
 use isochrone_placement::Descriptor;
 use isochrone_shard::ShardMeta;
 
@@ -17,7 +18,7 @@ use super::Cluster;
 use super::calls::Call;
 use super::message::{Ask, Kind, Message, ReplicaStatus};
 
-/// Shards remembered; past it the cache begins anew.
+/// Ranges remembered; past it the cache begins anew.
 pub(super) const ROUTES_MAX: usize = 100_000;
 /// Keys that are asked for at a time; the others are when they are missed again.
 const STALE_KEYS_MAX: usize = 64;
@@ -28,20 +29,23 @@ const ANNOUNCED_MAX: usize = 256;
 
 /// What a replica says of its shard.
 pub(crate) fn descriptor(meta: ShardMeta) -> Descriptor {
-    let ShardMeta { shard, range, epoch, members, leader, applied_term: term, .. } = meta;
-    Descriptor { shard, range, epoch, members, leader, term }
+    let ShardMeta { shard, ranges, founding_key, epoch, members, leader, applied_term: term, .. } = meta;
+    Descriptor { shard, ranges, founding_key, epoch, members, leader, term }
 }
 
 impl From<ReplicaStatus> for Descriptor {
-    fn from(ReplicaStatus { shard, range, epoch, members, leader, term, .. }: ReplicaStatus) -> Descriptor {
-        Descriptor { shard, range, epoch, members, leader, term }
+    fn from(
+        ReplicaStatus { shard, ranges, founding_key, epoch, members, leader, term, .. }: ReplicaStatus,
+    ) -> Descriptor {
+        Descriptor { shard, ranges, founding_key, epoch, members, leader, term }
     }
 }
 
 /// What was heard of shards. The ranges do not overlap.
 #[derive(Default)]
 pub(super) struct Routes {
-    by_start: BTreeMap<Key, Descriptor>,
+    /// Each under the start of each of its ranges.
+    by_start: BTreeMap<Key, Arc<Descriptor>>,
     /// Keys whose route led nowhere. It stays until a better one is heard.
     pub(super) stale: BTreeSet<Key>,
 }
@@ -54,7 +58,7 @@ impl Routes {
     pub(super) fn at(&self, key: &[u8]) -> Option<&Descriptor> {
         let (_, route) =
             self.by_start.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?;
-        route.range.contains(key).then_some(route)
+        route.ranges.contains(key).then_some(route)
     }
 
     pub(super) fn mark_stale(&mut self, key: &[u8]) {
@@ -63,32 +67,46 @@ impl Routes {
         }
     }
 
-    /// Takes a descriptor in, unless a newer one is known. The rest of an older range stays: its nodes know where it went.
+    /// Takes a descriptor in, unless a newer one is known. The other keys of an older one stay: its nodes
+    /// know where they went.
     pub(super) fn hear(&mut self, heard: Descriptor) -> bool {
         if self.len() >= ROUTES_MAX {
             self.by_start.clear();
         }
-        let KeyRange { start, end } = &heard.range;
-        let from = self.at(start).map_or(start, |d| &d.range.start);
-        let old = self.by_start.range::<Key, _>(from..).map(|(_, d)| d);
-        let old: Vec<Descriptor> = old.take_while(|d| d.range.overlaps(&heard.range)).cloned().collect();
+        let mut old: BTreeMap<&[u8], &Arc<Descriptor>> = BTreeMap::new();
+        for range in &heard.ranges {
+            let before = self.by_start.range::<Key, _>(..&range.start).next_back();
+            let inside =
+                self.by_start.range::<Key, _>(&range.start..).take_while(|(start, _)| range.contains(start));
+            let overlapping = before.into_iter().chain(inside).filter(|(_, d)| d.ranges.overlaps(range));
+            old.extend(overlapping.map(|(_, d)| (d.ranges.start(), d)));
+        }
+        let old = Vec::from_iter(old.into_values().cloned());
         let age = |d: &Descriptor| (d.epoch, d.term, d.leader.is_some());
-        if heard.range.is_empty() || old.iter().any(|d| age(d) > age(&heard)) {
+        if old.iter().any(|d| age(d) > age(&heard)) {
             return false;
         }
         for old in old {
-            self.by_start.remove(&old.range.start);
-            let before =
-                (old.range.start < *start).then(|| KeyRange::new(old.range.start.clone(), start.clone()));
-            let behind = (!end.is_empty() && old.range.contains(end))
-                .then(|| KeyRange::new(end.clone(), old.range.end.clone()));
-            for range in before.into_iter().chain(behind) {
-                self.by_start.insert(range.start.clone(), Descriptor { range, ..old.clone() });
+            old.ranges.iter().for_each(|range| _ = self.by_start.remove(&range.start));
+            let ranges = old.ranges.without(&heard.ranges);
+            // Commits take one piece for each of these ranges until the shard is heard of again.
+            if ranges.len() > 1 {
+                self.mark_stale(ranges.start());
+            }
+            // Only its nodes count from here on. It has to stay a descriptor that any release can read.
+            for range in &ranges {
+                let (ranges, founding_key) = (range.clone().into(), range.start.clone());
+                self.insert(Descriptor { ranges, founding_key, ..Descriptor::clone(&old) });
             }
         }
-        self.stale.retain(|key| !heard.range.contains(key));
-        self.by_start.insert(start.clone(), heard);
+        self.stale.retain(|key| !heard.ranges.contains(key));
+        self.insert(heard);
         true
+    }
+
+    fn insert(&mut self, route: Descriptor) {
+        let route = Arc::new(route);
+        self.by_start.extend(route.ranges.iter().map(|range| (range.start.clone(), route.clone())));
     }
 }
 
@@ -143,10 +161,11 @@ mod tests {
     fn splits_and_merges_leave_no_hole_and_old_news_change_nothing() {
         let mut routes = Routes::default();
         let mut hear = |shard, start: &str, end: &str, epoch| {
-            let range = KeyRange::new(start, end);
+            let ranges = isochrone_base::KeyRange::new(start, end).into();
             routes.hear(Descriptor {
                 shard: ShardId(shard),
-                range,
+                ranges,
+                founding_key: start.into(),
                 epoch,
                 members: Default::default(),
                 leader: None,

@@ -115,7 +115,7 @@ fn replicas(status: &Status) -> String {
     let Survey { nodes, shards, .. } = &status.survey;
     let waiting = status.unavailable.iter().flat_map(|keys| &keys.last_known).map(|at| (at, true));
     let mut shards = Vec::from_iter(waiting.chain(shards.iter().map(|s| (&s.at, false))).take(ROWS_MAX));
-    shards.sort_by_key(|(at, _)| &at.range.start);
+    shards.sort_by_key(|(at, _)| at.ranges.start());
     let width = (930 / shards.len().max(1)).min(40);
     let mut parts = vec![format!(
         "<h2>Replicas</h2>Shards in key order. Dark: the leader. Orange: being filled. Grey: on a dead node. \

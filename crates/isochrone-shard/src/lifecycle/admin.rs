@@ -6,30 +6,35 @@
 
 use std::sync::Arc;
 
-use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{Bytes, KeyRange, LogIndex, Term, Timestamp, bank, version};
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
+use isochrone_base::{Bytes, Key, LogIndex, RangeSet, Term, Timestamp, bank};
 use isochrone_storage::{Snapshot, WriteBatch, mvcc};
 
 use crate::api::Error;
 use crate::lifecycle::merge::{MergeId, MergeStep};
 use crate::reads::overtaken::Overtaken;
 use crate::reads::quiet::Epoch;
-use crate::replica::command::{Command, Entry};
+use crate::replica::command::{Command, Entry, cluster_version};
 use crate::replica::outcome::Outcome;
+use crate::replica::record::Replicated;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
 use crate::shards::Shards;
 
 /// A checkpoint that nobody asks for is dropped after this, in nanoseconds: it holds the engine's files.
 const CHECKPOINT_KEPT_NS: u64 = 10_000_000_000;
+const IN_THE_WAY: &str = "an old prepare or a boundary is in the way";
 
 /// See the module.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Admin {
     /// A step of a merge.
     Merge(MergeStep, MergeId),
-    /// Whether the shard's first key stays a boundary.
+    /// Whether a key stays a boundary: in a request the one that it is sent to, and in the log the founding
+    /// key.
     Sticky(bool),
+    /// The same in the log, for the start of another range. From cluster version 4.
+    Boundary(Key, bool),
     /// Every replica keeps its state at this entry under this number, for [`Shard::checksum`].
     Checkpoint(u64),
     /// Until the next command, timestamps are closed by this epoch (see [`crate::reads::quiet`]).
@@ -41,6 +46,10 @@ impl Admin {
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Admin::Sticky(sticky) => out.push(u8::from(*sticky)),
+            Admin::Boundary(key, stays) => {
+                out.push(5 + u8::from(*stays));
+                put_bytes(out, key);
+            }
             Admin::Checkpoint(number) => {
                 out.push(2);
                 put_u64(out, *number);
@@ -66,24 +75,42 @@ impl Admin {
             2 => Ok(Admin::Checkpoint(r.u64()?)),
             3 => MergeId::decode(r).map(|(step, id)| Admin::Merge(step, id)),
             4 => Epoch::decode(r).map(Admin::Quiet),
+            kind @ (5 | 6) => Ok(Admin::Boundary(r.key()?, kind == 6)),
             _ => Err(DecodeError::Invalid("kind of an administrative entry")),
         }
+    }
+
+    pub(crate) fn needs_range_sets(&self) -> bool {
+        matches!(self, Admin::Boundary(..) | Admin::Merge(_, MergeId { right_key: Some(_), .. }))
     }
 
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Admin::Merge(..) => "merge",
-            Admin::Sticky(_) => "sticky",
+            Admin::Sticky(_) | Admin::Boundary(..) => "sticky",
             Admin::Checkpoint(_) => "checkpoint",
             Admin::Quiet(_) => "quiet",
         }
     }
 }
 
+impl Replicated {
+    fn apply_boundary(&mut self, key: &[u8], stays: bool) -> Outcome {
+        if !self.ranges.has_start(key) {
+            return Outcome::Rejected("no shard starts at this key");
+        }
+        if stays && self.is_grouping() {
+            return Outcome::Rejected("the shard is being merged");
+        }
+        self.set_boundary(key, stays);
+        Outcome::Done
+    }
+}
+
 /// A replica's state at an entry.
 pub(crate) struct Checkpoint {
     number: u64,
-    range: KeyRange,
+    ranges: RangeSet,
     rows: Arc<dyn Snapshot>,
     taken_ns: u64,
 }
@@ -93,22 +120,29 @@ impl LocalShards {
     ///
     /// # Errors
     /// `Conflict`: its conditions do not hold. Others as for every request.
-    pub async fn administer(&self, key: &[u8], admin: Admin) -> Result<(), Error> {
+    pub async fn administer(&self, key: &[u8], mut admin: Admin) -> Result<(), Error> {
         let shard = self.shard_of(key)?;
         if let Admin::Merge(MergeStep::Freeze, _) = admin {
             self.resolve_early(&shard);
         }
+        let right = self.shards.right_half(&shard, &admin);
         let proposal = {
             let mut g = shard.lock();
             if self.heard(shard.led(&g))?.is_none() {
                 return Err(Error::NotServed(format!("shard {} is not served yet", shard.id)));
             }
+            if right.is_some_and(|right| !g.admits_commit(&right)) {
+                return Err(Error::Conflict(IN_THE_WAY.into()));
+            }
             if let Admin::Sticky(sticky) = admin {
-                if g.repl.range.start != key || g.repl.is_frozen() {
+                if !g.repl.ranges.has_start(key) || g.repl.is_frozen() {
                     return Err(Error::Conflict("no shard starts at this key".into()));
                 }
-                if g.repl.sticky == sticky {
+                if g.repl.boundaries.iter().any(|boundary| boundary == key) == sticky {
                     return Ok(());
+                }
+                if g.repl.founding_key != key {
+                    admin = Admin::Boundary(key.to_vec(), sticky);
                 }
             }
             shard.propose_plain(&mut g, Command::Admin(admin), Timestamp::MIN)
@@ -123,9 +157,9 @@ impl LocalShards {
 
 impl Shards {
     /// The replica that this entry would merge into the shard.
-    fn right_half(&self, left: &Shard, admin: Admin) -> Option<Arc<Shard>> {
+    fn right_half(&self, left: &Shard, admin: &Admin) -> Option<Arc<Shard>> {
         let Admin::Merge(MergeStep::Commit, id) = admin else { return None };
-        self.pinned_by(id.right.0).filter(|of| *of == id && id.left.0 == left.id && id.right.0 != left.id)?;
+        self.pinned_by(id.right.0).filter(|of| of == id && id.left.0 == left.id && id.right.0 != left.id)?;
         self.get(id.right.0)
     }
 
@@ -137,13 +171,12 @@ impl Shards {
         term: Term,
         payload: &Bytes,
     ) -> Result<(), String> {
-        let Ok(Some(entry @ Entry { command: Command::Admin(admin), .. })) = Entry::decode(payload) else {
-            return Err("unreadable entry".into());
-        };
-        self.engine.raise_version(version::PLACEMENT).map_err(|e| e.to_string())?; // V3
+        let entry = Entry::decode(payload).ok().flatten().ok_or("unreadable entry")?;
+        let Command::Admin(admin) = entry.command else { return Err("unreadable entry".into()) };
+        self.engine.raise_version(cluster_version(payload)).map_err(|e| e.to_string())?; // V3
         let rows = self.engine.snapshot();
         // TH8.
-        let right = self.right_half(shard, admin);
+        let right = self.right_half(shard, &admin);
         let right_waits = right
             .as_ref()
             .filter(|_| !bank::has("merge-overtakes-a-job"))
@@ -166,30 +199,30 @@ impl Shards {
         let (mut batch, mut absorbed) = (WriteBatch::new(), None);
         let outcome = match admin {
             _ if entry.term != term => Outcome::StaleTerm,
-            Admin::Merge(MergeStep::Commit, id) if g.repl.merge == Some((MergeStep::Begin, id)) => {
-                let boundary = g.repl.range.end.clone();
+            Admin::Merge(MergeStep::Commit, id) if g.repl.is_at(MergeStep::Begin, &id) => {
                 absorbed = g.absorb(id, right.as_ref(), &mut batch)?;
-                if absorbed.is_some() {
+                if let Some(right) = &absorbed {
                     g.overtaken = Overtaken::since(self.clock.last());
-                    shard.begin_grace_of_merge(&mut g, boundary);
+                    shard.begin_grace_of_merge(&mut g, &right.ranges());
                     Outcome::Done
                 } else {
-                    Outcome::Rejected("an old prepare is in the way")
+                    Outcome::Rejected(IN_THE_WAY)
                 }
             }
             Admin::Merge(step, id) => g.merge_step(step, id),
             _ if g.repl.is_frozen() => Outcome::Rejected("the shard is being merged"),
-            Admin::Sticky(sticky) => {
-                g.repl.sticky = sticky;
-                Outcome::Done
+            Admin::Sticky(stays) => {
+                let key = g.repl.founding_key.clone();
+                g.repl.apply_boundary(&key, stays)
             }
+            Admin::Boundary(key, stays) => g.repl.apply_boundary(&key, stays),
             Admin::Quiet(epoch) => {
                 g.repl.quiet = Some(epoch);
                 Outcome::Done
             }
             Admin::Checkpoint(number) => {
-                let (range, taken_ns) = (g.repl.range.clone(), self.clock.monotonic_ns());
-                g.checkpoint = Some(Box::new(Checkpoint { number, range, rows, taken_ns }));
+                let (ranges, taken_ns) = (g.repl.ranges.clone(), self.clock.monotonic_ns());
+                g.checkpoint = Some(Box::new(Checkpoint { number, ranges, rows, taken_ns }));
                 Outcome::Done
             }
         };
@@ -222,7 +255,7 @@ impl Shards {
         if let Some(right) = absorbed {
             right.retire();
             if shard.leads() {
-                self.config.activity.signals.served(&shard.range());
+                self.config.activity.signals.served(&shard.ranges());
             }
         }
         self.after_write(shard.id, index);
@@ -245,13 +278,14 @@ impl Shard {
         let Some(checkpoint) = self.lock().checkpoint.take_if(|c| c.number == number) else {
             return Ok(None);
         };
+        let Checkpoint { ranges, rows, .. } = &*checkpoint;
         let (mut keys, mut values) = (0, 0);
         let append = |crc, bytes: &[u8]| crc32c::crc32c_append(crc ^ bytes.len() as u32, bytes);
-        for row in mvcc::scan_at(&checkpoint.rows, &checkpoint.range, Timestamp::MAX, false) {
+        for row in ranges.iter().flat_map(|range| mvcc::scan_at(rows, range, Timestamp::MAX, false)) {
             let row = row?;
             (keys, values) = (append(keys, &row.key), append(values, &row.value));
         }
-        for row in checkpoint.rows.scan(&mvcc::Space::Unversioned.range(&checkpoint.range), false) {
+        for row in ranges.iter().flat_map(|range| rows.scan(&mvcc::Space::Unversioned.range(range), false)) {
             let (key, value) = row?;
             (keys, values) = (append(keys, &key), append(values, &value));
         }

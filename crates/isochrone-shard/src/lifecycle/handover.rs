@@ -208,7 +208,9 @@ impl Shard {
         let mut g = self.lock();
         if std::mem::take(&mut g.left) {
             let keeps_own = self.reclaims_locks() && !bank::has("former-leader-forgets-own-locks"); // LR3
-            locks.retain(&g.repl.range, |owner| keeps_own && owner.gateway == self.node);
+            for range in &g.repl.ranges {
+                locks.retain(range, |owner| keeps_own && owner.gateway == self.node);
+            }
         }
     }
 }

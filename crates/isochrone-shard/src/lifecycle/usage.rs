@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::{Key, NodeId, keyspace};
+use isochrone_base::{Key, NodeId, RangeSet, keyspace};
 use isochrone_storage::mvcc::{self, Space};
 
 use crate::shard::Shard;
@@ -105,6 +105,21 @@ impl Shard {
         meter.usage.clone()
     }
 
+    /// About the bytes in each of these ranges, which are its own. A measured size is shared among them by
+    /// the engine's estimates.
+    pub fn bytes_by_range(&self, ranges: &RangeSet) -> Vec<u64> {
+        let estimates = ranges.iter().map(|range| mvcc::approximate_bytes(&*self.engine, range));
+        let Usage { measured: Some(measured), written, .. } = self.usage() else {
+            return estimates.collect();
+        };
+        if ranges.len() == 1 {
+            return vec![measured + written];
+        }
+        let weights = Vec::from_iter(estimates.map(|bytes| u128::from(bytes) + 1));
+        let total: u128 = weights.iter().sum();
+        weights.iter().map(|weight| (u128::from(measured + written) * weight / total) as u64).collect()
+    }
+
     /// A request that is counted came from another gateway.
     pub fn count_remote(&self, gateway: NodeId) {
         *self.lock().meter.remote.entry(gateway).or_default() += 1;
@@ -115,19 +130,20 @@ impl Shard {
     /// # Errors
     /// The engine failed.
     pub fn measure(&self) -> Result<(u64, Option<Key>), isochrone_storage::Error> {
-        let (range, written) = {
+        let (ranges, written) = {
             let g = self.lock();
-            (g.repl.range.clone(), g.meter.usage.written)
+            (g.repl.ranges.clone(), g.meter.usage.written)
         };
         // Keys, each with the bytes from it to the next one of its space.
         let mut all: Vec<(Key, u64)> = Vec::new();
-        for (space, keys) in [
-            (Space::Data, Space::Data.range(&range)),
-            (Space::History, mvcc::history_range(&range)),
-            (Space::Overflow, mvcc::overflow_range(&range)),
-        ] {
+        for space in [Space::Data, Space::History, Space::Overflow] {
+            let stored = ranges.iter().map(|range| match space {
+                Space::Data => Space::Data.range(range),
+                Space::History => mvcc::history_range(range),
+                _ => mvcc::overflow_range(range),
+            });
             let (mut marks, mut step) = (Vec::<(Key, u64)>::new(), 1);
-            for row in self.engine.scan(&keys, false) {
+            for row in stored.flat_map(|keys| self.engine.scan(&keys, false)) {
                 let (key, value) = row?;
                 let bytes = (key.len() + value.len()) as u64;
                 if let Some((_, sum)) = marks.last_mut().filter(|(_, sum)| *sum < step) {
@@ -151,7 +167,9 @@ impl Shard {
             key.truncate(keyspace::partition_of(key).map_or(key.len(), <[u8]>::len));
         }
         // A sequence is never split, so its rows need not be read.
-        all.extend(self.sequence_sizes(&range)?);
+        for range in &ranges {
+            all.extend(self.sequence_sizes(range)?);
+        }
         all.sort_unstable();
         let bytes: u64 = all.iter().map(|m| m.1).sum();
         let mut before = 0;
@@ -161,7 +179,7 @@ impl Shard {
         });
         let middle = cuts.min().map(|(_, key)| key.clone());
         let mut g = self.lock();
-        if g.repl.range == range {
+        if g.repl.ranges == ranges {
             g.meter.usage.measured = Some(bytes);
             g.meter.usage.written = g.meter.usage.written.saturating_sub(written);
         }

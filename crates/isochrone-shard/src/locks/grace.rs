@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Event, INIT_TERM, Key, KeyRange, ShardId, bank, version};
+use isochrone_base::{Event, INIT_TERM, KeyRange, RangeSet, ShardId, bank, version};
 
 use super::MovedLock;
 use crate::api::Error;
@@ -38,8 +38,8 @@ pub(crate) struct Reclaims {
 /// The state of one shard.
 #[derive(Default)]
 pub(crate) struct Grace {
-    /// During a grace period, the first key whose locks are reclaimed.
-    from: Option<Key>,
+    /// During a grace period, the keys whose locks are reclaimed.
+    keys: Option<RangeSet>,
     /// Counts the grace periods.
     number: u64,
     /// A split at this node has made the shard, and left its locks in the table.
@@ -56,7 +56,7 @@ enum Inherited {
 impl Grace {
     /// For the right half of a shard that this node leads.
     pub(crate) fn of_right_half(&self) -> Grace {
-        let inherited = if self.from.is_none() { Inherited::All } else { Inherited::Partly };
+        let inherited = if self.keys.is_none() { Inherited::All } else { Inherited::Partly };
         Grace { inherited: Some(inherited), ..Grace::default() }
     }
 
@@ -69,7 +69,7 @@ impl Grace {
 /// A grace period that the node has to end.
 pub struct GracePeriod {
     /// The keys whose locks are to be reclaimed. After a split there may be none.
-    pub range: KeyRange,
+    pub ranges: RangeSet,
     shard: Arc<Shard>,
     number: u64,
 }
@@ -79,7 +79,7 @@ impl GracePeriod {
     pub fn end(self) {
         let mut g = self.shard.lock();
         if g.grace.number == self.number {
-            g.grace.from = None;
+            g.grace.keys = None;
             g.wake(SERVE);
         }
     }
@@ -95,20 +95,20 @@ impl Shard {
     pub(crate) fn begin_grace_of_term(&self, g: &mut Inner) {
         let is_first = g.term == INIT_TERM + 1 || bank::has("split-spares-later-terms");
         if !(g.grace.inherited == Some(Inherited::All) && is_first) {
-            self.begin_grace(g, Key::new());
+            self.begin_grace(g, &KeyRange::all().into());
         }
     }
 
-    /// The shard has absorbed the keys from this one on.
-    pub(crate) fn begin_grace_of_merge(&self, g: &mut Inner, from: Key) {
+    /// The shard has absorbed these keys.
+    pub(crate) fn begin_grace_of_merge(&self, g: &mut Inner, keys: &RangeSet) {
         if (g.serving || g.handing_over.is_some()) && !bank::has("merge-has-no-grace-period") {
-            self.begin_grace(g, from);
+            self.begin_grace(g, keys);
         }
     }
 
-    fn begin_grace(&self, g: &mut Inner, from: Key) {
+    fn begin_grace(&self, g: &mut Inner, keys: &RangeSet) {
         if self.reclaims_locks() {
-            g.grace.from = g.grace.from.take().into_iter().chain([from]).min();
+            g.grace.keys = Some(g.grace.keys.take().unwrap_or_default().union(keys));
             g.grace.number += 1;
             let reclaims = &self.config.activity.reclaims;
             lock(&reclaims.due).insert(self.id);
@@ -118,7 +118,7 @@ impl Shard {
 
     /// LR1, LR2: may a request for a lock go to the table now?
     pub(crate) fn admits_locks(&self, g: &Inner, key: &[u8]) -> Result<bool, Error> {
-        if !g.repl.range.contains(key) {
+        if !g.repl.ranges.contains(key) {
             return Err(self.not_here(key)); // It was split after the lookup.
         }
         let admits = self.served(g)?.is_some()
@@ -148,7 +148,7 @@ impl Shard {
 
 impl Inner {
     fn is_in_grace(&self) -> bool {
-        self.grace.from.is_some() && !bank::has("lock-granted-during-grace")
+        self.grace.keys.is_some() && !bank::has("lock-granted-during-grace")
     }
 }
 
@@ -167,12 +167,12 @@ impl LocalShards {
             let Some(id) = lock(&reclaims.due).pop_first() else { break };
             let Some(shard) = self.shards.get(id) else { continue };
             let g = shard.lock();
-            let Some(from) = g.grace.from.clone() else { continue };
-            let range = g.repl.range.intersect(&KeyRange::new(from, Key::new()));
-            if !range.is_empty() && !bank::has("returning-leader-keeps-old-grants") {
-                self.locks().retain(&range, |owner| owner.gateway == shard.node); // LR3
+            let Some(keys) = &g.grace.keys else { continue };
+            let ranges = g.repl.ranges.intersection(keys);
+            for range in ranges.iter().filter(|_| !bank::has("returning-leader-keeps-old-grants")) {
+                self.locks().retain(range, |owner| owner.gateway == shard.node); // LR3
             }
-            periods.push(GracePeriod { range, shard: shard.clone(), number: g.grace.number });
+            periods.push(GracePeriod { ranges, shard: shard.clone(), number: g.grace.number });
         }
         periods
     }

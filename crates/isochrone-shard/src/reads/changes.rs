@@ -145,8 +145,10 @@ impl Shard {
         let (before, ts) = (interval.start.ts.prev(), interval.end.ts);
         let who = ReadAs::exactly(TxnId(0), ts);
         let mut g = self.lock();
-        let (range, spans) = (g.repl.range.clone(), request.spans_in(&g.repl.range));
-        let Some(last) = spans.last().filter(|_| range.contains(request.key())) else {
+        let range =
+            g.repl.ranges.range_of(request.key()).ok_or_else(|| self.not_here(request.key()))?.clone();
+        let spans = request.spans_in(&range);
+        let Some(last) = spans.last() else {
             return Err(self.not_here(request.key()));
         };
         if interval.is_empty() || !spans.is_sorted_by(|a, b| !a.end.is_empty() && a.end <= b.start) {
@@ -187,7 +189,7 @@ impl Shard {
         let check_replica = || {
             // The rows of an inbox are never superseded, so garbage collection takes none of them.
             self.followed(ReadAs { ts: if is_inbox { ts } else { before }, ..who })?;
-            if self.range() == range { Ok(()) } else { Err(self.not_here(request.key())) }
+            if self.ranges().contains_range(&range) { Ok(()) } else { Err(self.not_here(request.key())) }
         };
         check_replica()?;
         let mut scan = ChangeScan::new(&snapshot, interval, (request.key(), request.resume));

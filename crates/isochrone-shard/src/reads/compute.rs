@@ -57,9 +57,9 @@ impl LocalShards {
         let output = program(&rows).ok_or_else(declined)?;
         let mut cuts = Vec::new();
         if let Some(rest) = page.rest {
-            let here = shard.range().intersect(&rest);
+            let here = shard.ranges().range_of(&rest.start).map(|range| range.intersect(&rest));
             cuts.push(rest.start);
-            if !here.is_empty() {
+            if let Some(here) = here.filter(|here| !here.is_empty()) {
                 let physical = shard.engine.cuts(&Space::Data.range(&here), Computed::CUTS_MAX - 1);
                 cuts.extend(physical.iter().map(|key| mvcc::user_key(key).to_vec()));
                 // The engine knows nothing of rows that are still in bodies.

@@ -36,7 +36,7 @@ use isochrone_storage::mvcc;
 
 use crate::api::{Error, Page, ReadAs, Seen};
 use crate::config::us;
-use crate::reads::read::{ReadPage, join, last_key_side, outside, storage};
+use crate::reads::read::{ReadPage, first_part, join, outside, storage};
 use crate::reads::view::NoticedPieces;
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
@@ -231,7 +231,7 @@ impl Shard {
     pub(crate) fn get_as_replica(&self, who: ReadAs, key: &[u8]) -> Result<Option<Seen>, Error> {
         {
             let mut g = self.lock();
-            if !g.repl.range.contains(key) {
+            if !g.repl.ranges.contains(key) {
                 return Err(self.not_here(key));
             }
             self.may_follow(&mut g, who, &KeyRange::point(key))?;
@@ -265,14 +265,8 @@ impl Shard {
     ) -> Result<Page, Error> {
         let here = {
             let mut g = self.lock();
-            let first = match reverse {
-                true => last_key_side(range, &g.repl.range),
-                false => g.repl.range.contains(&range.start),
-            };
-            if !first {
-                return Err(self.not_here(&range.start));
-            }
-            let here = g.repl.range.intersect(range);
+            let here =
+                first_part(range, &g.repl.ranges, reverse).ok_or_else(|| self.not_here(&range.start))?;
             self.may_follow(&mut g, who, &here)?;
             here
         };
@@ -342,12 +336,9 @@ impl LocalShards {
             loop {
                 let shard = self.shards.of_key(&at)?;
                 lowest = lowest.min(shard.readable()?);
-                let end = shard.range().end;
+                let end = shard.ranges().range_of(&at)?.end.clone();
                 if end.is_empty() || (!range.end.is_empty() && end >= range.end) {
                     break;
-                }
-                if end <= at {
-                    return None; // it was cut just now
                 }
                 at = end;
             }

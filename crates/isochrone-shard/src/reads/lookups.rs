@@ -7,7 +7,7 @@
 //! A batch waits only for the lease. It leaves out each lookup that is not wholly in the shard, meets an
 //! undecided write, is uncertain, fails, or does not fit. The caller then reads that one by itself.
 
-use isochrone_base::{Bytes, Key, KeyRange};
+use isochrone_base::{Bytes, Key, KeyRange, RangeSet};
 use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::Newest;
 
@@ -67,7 +67,7 @@ impl Shard {
     pub(crate) fn look_up(&self, who: ReadAs, lookups: &Lookups) -> Result<Step<Answers>, Error> {
         let mut guard = self.lock();
         let g = &mut *guard;
-        let (here, visible, window) = (g.repl.range.clone(), g.visible, self.window(g, who));
+        let (here, visible, window) = (g.repl.ranges.clone(), g.visible, self.window(g, who));
         if !here.contains(lookups.key()) {
             return Err(self.not_here(lookups.key()));
         }
@@ -118,7 +118,7 @@ impl Shard {
         for ((range, unlisted), slot) in lookups.ranges.iter().zip(unlisted).zip(&mut *pages) {
             let Some(page) = slot else { continue };
             let part = without(range, page.rest.as_ref(), reverse);
-            let is_here = is_served && g.repl.range.contains_range(&part);
+            let is_here = is_served && g.repl.ranges.contains_range(&part);
             let is_listed = match is_unchanged {
                 true => unlisted.as_ref().is_none_or(|rest| !rest.overlaps(&part)),
                 false => noticed.list(&g, who, &part, reverse).is_none(),
@@ -196,7 +196,7 @@ impl Batch<'_> {
     }
 
     /// Ranges that lie close together share a scan. Where that does not pay, it is tried ever more rarely.
-    fn pages(&mut self, here: &KeyRange) -> Vec<Option<Page>> {
+    fn pages(&mut self, here: &RangeSet) -> Vec<Option<Page>> {
         let Lookups { ranges, options, .. } = self.lookups;
         let ranges = &ranges[..ranges.len().min(Lookups::COUNT_MAX)];
         let mut pages = Vec::with_capacity(ranges.len());
@@ -226,8 +226,9 @@ impl Batch<'_> {
     }
 
     /// The pages of the first ranges, as far as one scan of so many rows covers them whole.
-    fn share_a_scan(&mut self, ranges: &[KeyRange], here: &KeyRange, rows_max: usize) -> Vec<Page> {
+    fn share_a_scan(&mut self, ranges: &[KeyRange], here: &RangeSet, rows_max: usize) -> Vec<Page> {
         let [first, .., last] = ranges else { return Vec::new() };
+        let Some(here) = here.range_of(&first.start) else { return Vec::new() };
         let hull = here.intersect(&KeyRange::new(first.start.clone(), last.end.clone()));
         let Some(all) = self.page(&hull, ScanOptions { reverse: false, rows_max }) else { return Vec::new() };
         let (covered, options) = (without(&hull, all.rest.as_ref(), false), self.lookups.options);

@@ -130,9 +130,9 @@ impl Inner {
 impl Shard {
     /// The mark that this leaseholder would log if the shard were quiet, unless it is there.
     pub(crate) fn missing_mark(&self, g: &Inner) -> Option<Epoch> {
-        let holds_system_keys = g.repl.range.start.first() <= Some(&keyspace::SYSTEM); // QS4
+        let holds_system_keys = g.repl.ranges.start().first() <= Some(&keyspace::SYSTEM); // QS4
         // A new leader of a sequence shall not wait for the meta range.
-        let holds_sequences = g.repl.range.start.first() == Some(&keyspace::SEQUENCE);
+        let holds_sequences = g.repl.ranges.start().first() == Some(&keyspace::SEQUENCE);
         if holds_system_keys || holds_sequences || !self.has_followers(g) {
             return None;
         }

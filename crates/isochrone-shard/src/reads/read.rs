@@ -16,7 +16,7 @@
 
 use std::sync::atomic::Ordering;
 
-use isochrone_base::{KeyRange, Timestamp, TxnId, bank};
+use isochrone_base::{KeyRange, RangeSet, Timestamp, TxnId, bank};
 use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::{self, Skipping};
 use isochrone_storage::{Counted, Reader};
@@ -134,7 +134,7 @@ impl Shard {
             let mut g = self.lock();
             let g = &mut *g;
             let who = self.window(g, who);
-            if !g.repl.range.contains(key) {
+            if !g.repl.ranges.contains(key) {
                 return Err(self.not_here(key));
             }
             self.note_old_read(g, who);
@@ -205,20 +205,13 @@ impl Shard {
         let (listing, here, visible, window) = {
             let mut g = self.lock();
             let g = &mut *g;
-            let first = if reverse {
-                last_key_side(range, &g.repl.range)
-            } else {
-                g.repl.range.contains(&range.start)
-            };
-            if !first {
-                return Err(self.not_here(&range.start));
-            }
+            let here =
+                first_part(range, &g.repl.ranges, reverse).ok_or_else(|| self.not_here(&range.start))?;
             self.note_old_read(g, who);
             if let Err(step) = self.may_read(g, who.ts)? {
                 return Ok(step.retype());
             }
             g.meter.count(&range.start, None);
-            let here = g.repl.range.intersect(range);
             (list(g, &here), here, g.visible, self.window(g, who))
         };
         let mut page = read(window, &here, listing)?;
@@ -231,7 +224,7 @@ impl Shard {
                 Ok(term) => term,
                 Err(step) => return Ok(step.retype()),
             };
-            if !g.repl.range.contains_range(&here) {
+            if !g.repl.ranges.contains_range(&here) {
                 return Err(self.not_here(&range.start));
             }
             if let Some((key, by)) = g.pending_write_in(&looked_at, who.txn, stops_unless_visible(who)) {
@@ -320,7 +313,7 @@ impl Shard {
         let term = {
             let mut g = self.lock();
             let g = &mut *g;
-            if let Some(s) = spans.iter().find(|s| !g.repl.range.contains_range(&s.range)) {
+            if let Some(s) = spans.iter().find(|s| !g.repl.ranges.contains_range(&s.range)) {
                 return Err(self.not_here(&s.range.start));
             }
             let term = match self.may_read(g, ts)? {
@@ -399,10 +392,12 @@ pub(crate) fn row_for<R: Reader + ?Sized>(
     mvcc::get_at(reader, key, who.ts).map(row).map_err(storage)
 }
 
-/// Does the shard hold the upper end of the range?
-pub(crate) fn last_key_side(range: &KeyRange, shard: &KeyRange) -> bool {
-    let reaches = shard.end.is_empty() || (!range.end.is_empty() && range.end <= shard.end);
-    reaches && (range.end.is_empty() || range.end > shard.start)
+/// The part of a range with which its scan begins, if the shard holds that.
+pub(crate) fn first_part(range: &KeyRange, shard: &RangeSet, reverse: bool) -> Option<KeyRange> {
+    match reverse && !range.is_empty() {
+        true => Some(shard.overlapping(range).last()?.intersect(range)).filter(|part| part.end == range.end),
+        false => Some(shard.range_of(&range.start)?.intersect(range)),
+    }
 }
 
 pub(crate) fn without(range: &KeyRange, rest: Option<&KeyRange>, reverse: bool) -> KeyRange {

@@ -13,15 +13,14 @@
 
 use std::sync::Arc;
 
-use isochrone_base::ids::INIT_TERM;
 use isochrone_base::{
-    Bytes, Key, KeyRange, LogIndex, Members, NodeId, ShardId, Term, Timestamp, bank, version,
+    Bytes, Key, KeyRange, LogIndex, Members, NodeId, RangeSet, ShardId, Term, Timestamp, bank, version,
 };
 use isochrone_storage::{WriteBatch, mvcc};
 
 use crate::api::{Decision, Mode, PieceId, Record};
 use crate::replica::body::Body;
-use crate::replica::command::{self, Command, Entry, LoggedPiece, Piggybacked, Transition, find_key};
+use crate::replica::command::{self, Command, Entry, LoggedPiece, Piggybacked, Transition};
 use crate::replica::outcome::{ApplyError, ApplyResult, Outcome};
 use crate::replica::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
 use crate::replica::rows;
@@ -37,6 +36,14 @@ struct Clear {
     range: KeyRange,
     /// All of them, and not only [`CLEAR_KEYS_MAX`].
     at_once: bool,
+}
+
+impl Clear {
+    /// A split may have been logged first. What it has taken away, or cut off, is left to the sweep of
+    /// orphans.
+    fn of(shard: &RangeSet, range: &KeyRange, at_once: bool) -> Option<Clear> {
+        Some(Clear { range: shard.overlapping(range).first()?.intersect(range), at_once })
+    }
 }
 
 /// Why a staged piece is not committed.
@@ -79,7 +86,7 @@ impl Replicated {
         self.tombstones.insert(key, tombstone);
     }
 
-    fn forget(&mut self, batch: &mut WriteBatch, key: RecordKey) {
+    pub(crate) fn forget(&mut self, batch: &mut WriteBatch, key: RecordKey) {
         batch.delete(key.physical(self.shard));
         self.tombstones.remove(&key);
     }
@@ -114,11 +121,7 @@ impl Replicated {
         if piece.deadline <= self.floor && !bank::has("deadline-not-checked") {
             return Some(Outcome::PastDeadline);
         }
-        let has_validated = piece.validated.as_ref().is_none_or(|v| self.range.contains_range(v));
-        if !self.range.contains(piece.find_key())
-            || !piece.writes.iter().all(|w| self.range.contains(&w.key))
-            || !has_validated
-        {
+        if !piece.lies_in(&self.ranges) {
             return Some(Outcome::Rejected("the piece is not wholly in the shard"));
         }
         if p <= self.closed && !bank::has("closed-ignored") {
@@ -204,7 +207,7 @@ impl Shard {
         term: Term,
         payload: &Bytes,
         batch: &mut WriteBatch,
-        here: &dyn Fn(ShardId) -> Option<KeyRange>,
+        here: &dyn Fn(ShardId) -> Option<RangeSet>,
     ) -> Result<ApplyResult, ApplyError> {
         let fail = |reason: String| {
             self.stop(&reason);
@@ -405,7 +408,7 @@ impl Shard {
         effect: &mut Effect,
         versions: &mut Versions,
         clear: &mut Option<Clear>,
-        right_here: Option<KeyRange>,
+        right_here: Option<RangeSet>,
     ) -> Result<Outcome, String> {
         Ok(match command {
             // R13.
@@ -458,7 +461,7 @@ impl Shard {
             Command::Append { id, offset, bytes } => g.repl.append(batch, &id, offset, &bytes),
             // R28. The floor does not matter: the record is there.
             Command::Fix { id, p, pieces } => {
-                if !g.repl.range.contains(&id.key) {
+                if !g.repl.ranges.contains(&id.key) {
                     return Ok(Outcome::Rejected("the piece is not in the shard"));
                 }
                 let key = RecordKey::of(&id);
@@ -480,7 +483,7 @@ impl Shard {
             }
             // R12: a marker never touches a prepare.
             Command::Refuse { id } | Command::Probe { id } => {
-                if !g.repl.range.contains(&id.key) {
+                if !g.repl.ranges.contains(&id.key) {
                     return Ok(Outcome::Rejected("the piece is not in the shard"));
                 }
                 if bank::has("probe-removes-a-prepare")
@@ -492,7 +495,7 @@ impl Shard {
             }
             // R16.
             Command::Decide { id, decision } => {
-                if !g.repl.range.contains(&id.key) {
+                if !g.repl.ranges.contains(&id.key) {
                     return Ok(Outcome::Rejected("the piece is not in the shard"));
                 }
                 if bank::has("later-decision-wins") && g.repl.tombstones.contains_key(&RecordKey::of(&id)) {
@@ -520,7 +523,7 @@ impl Shard {
             }
             // R17.
             Command::Resolve { id, decision } => {
-                if !g.repl.range.contains(&id.key) {
+                if !g.repl.ranges.contains(&id.key) {
                     return Ok(Outcome::Rejected("the piece is not in the shard"));
                 }
                 let decision = match (decision, g.repl.prepared.get(&RecordKey::of(&id))) {
@@ -606,135 +609,48 @@ impl Shard {
             }
             Command::Close => Outcome::Done,
             Command::Admin(_) | Command::Sequenced(_) => return Err("an entry that is applied apart".into()),
-            Command::Split { at, right, born_at, sticky } => {
-                if g.repl.merge.is_some() {
-                    return Ok(Outcome::Rejected("the shard is being merged"));
-                }
-                if !g.repl.range.contains(&at) || at == g.repl.range.start {
-                    return Ok(Outcome::Rejected("the split point is not inside the shard"));
-                }
-                if right == self.id {
-                    return Ok(Outcome::Rejected("a shard cannot be split from itself"));
-                }
-                let straddles = |p: &Arc<PreparedPiece>| {
-                    let side = |k: &[u8]| k < at.as_slice();
-                    p.piece.writes.iter().any(|w| side(&w.key) != side(p.piece.find_key()))
+            Command::Split { cut, right, born_at } => {
+                let leaving = match g.repl.leaving(&cut, right) {
+                    Ok(leaving) => leaving,
+                    Err(why) => return Ok(Outcome::Rejected(why)),
                 };
-                if g.repl.prepared.values().any(straddles) {
-                    return Ok(Outcome::Rejected("an unresolved prepare lies across the split point"));
+                if let Some(ranges) = right_here.as_ref().filter(|ranges| !ranges.contains(leaving.start())) {
+                    // Ids are never used again, and a shard keeps its founding key (M5): this is another
+                    // shard.
+                    return Err(format!("split: shard {right} is here already, with keys {ranges:02x?}"));
                 }
-                let outside = |r: &&KeyRange| r.start < at || !g.repl.range.contains_range(r);
-                if let Some(range) = right_here.as_ref().filter(outside) {
-                    // Ids are never used again: this is another shard's.
-                    return Err(format!("split: shard {right} is here already, with keys {range:02x?}"));
-                }
-                effect.created = self.split(g, batch, at, right, born_at, right_here.is_some());
-                if let Some(right) = effect.created.as_ref().filter(|_| !sticky) {
-                    let repl = &mut right.lock().repl;
-                    repl.sticky = false;
-                    repl.put_shard(batch);
-                }
+                effect.created = self.split(
+                    g,
+                    batch,
+                    &cut,
+                    Replicated::new(right, leaving),
+                    born_at,
+                    right_here.is_some(),
+                );
                 g.meter = Default::default();
                 effect.shrunk = true;
                 Outcome::Done
             }
             Command::ClearRange { range } => {
-                *clear = Some(Clear { range: g.repl.range.intersect(&range), at_once: false });
+                *clear = Clear::of(&g.repl.ranges, &range, false);
                 Outcome::Cleared { rest: None }
             }
             Command::DropRange { range } => {
                 let has_body =
                     g.repl.prepared.values().any(|p| p.body.is_some() && range.contains(p.first_key()));
-                *clear = Some(Clear { range: g.repl.range.intersect(&range), at_once: !has_body });
+                *clear = Clear::of(&g.repl.ranges, &range, !has_body);
                 Outcome::Cleared { rest: None }
             }
             Command::RaiseGcThreshold { to } => {
-                // Never past an unresolved prepare.
+                // Never past an unresolved prepare, nor past one that a merge may bring (M7).
                 let to = g.repl.lowest_prepared().map_or(to, |p| to.min(p.prev()));
-                if to > g.repl.gc_threshold {
+                if to > g.repl.gc_threshold && !g.repl.is_grouping() {
                     g.repl.gc_threshold = to;
                     g.repl.put_shard(batch);
                 }
                 Outcome::Done
             }
         })
-    }
-
-    /// Records, prepares, floor, closed and read limit go with their keys (section 11, "Splits"). A tombstone that names no key
-    /// goes to both halves: where nobody asks for it, it is harmless, and goes with the floor.
-    ///
-    /// `is_here`: the right half came by snapshot, and is ahead of what this entry would make of it. Then the left half
-    /// loses exactly what it loses on every other replica, and that is all.
-    fn split(
-        &self,
-        g: &mut Inner,
-        batch: &mut WriteBatch,
-        at: Vec<u8>,
-        right: ShardId,
-        born_at: LogIndex,
-        is_here: bool,
-    ) -> Option<Arc<Shard>> {
-        let left = &mut g.repl;
-        let mut new = Replicated::new(right, KeyRange { start: at.clone(), end: left.range.end.clone() });
-        new.members = left.members.clone();
-        (new.applied, new.truncate_to) = (born_at, born_at);
-        new.applied_term = if born_at == 0 { 0 } else { INIT_TERM };
-        new.epoch = left.epoch + 1;
-        new.floor = left.floor;
-        new.gc_threshold = left.gc_threshold;
-        new.closed = left.closed;
-        new.read_limit = left.read_limit;
-        new.newest = left.newest;
-        let moved: Vec<RecordKey> = left
-            .prepared
-            .iter()
-            .filter(|(_, p)| p.piece.find_key() >= at.as_slice())
-            .map(|(k, _)| *k)
-            .collect();
-        for key in moved {
-            let p = left.prepared.remove(&key).expect("found just now");
-            g.pending_writes.remove(&PendingWrite::Prepared(p.clone()));
-            rows::delete_parts(batch, &key.physical(left.shard), &p.piece);
-            batch.delete(key.physical(left.shard));
-            let fixed = p.encode_fixed();
-            if fixed.is_some() {
-                batch.delete(key.physical_fixed(left.shard));
-            }
-            if bank::has("split-loses-records") {
-                continue;
-            }
-            if !is_here {
-                rows::put(batch, key.physical(right), p.encode());
-                if let Some(fixed) = fixed {
-                    batch.put(key.physical_fixed(right), fixed);
-                }
-            }
-            new.prepared.insert(key, p);
-        }
-        let mut gone = Vec::new();
-        for (key, t) in &left.tombstones {
-            let goes_right = t.keep.as_ref().map(|s| find_key(key.piece, &s.pieces, None) >= at.as_slice());
-            if goes_right != Some(false) && !is_here {
-                batch.put(key.physical(right), t.encode());
-                new.tombstones.insert(*key, t.clone());
-            }
-            if goes_right == Some(true) {
-                gone.push(*key);
-            }
-        }
-        for key in gone {
-            left.forget(batch, key);
-        }
-        left.range.end = at.clone();
-        left.epoch += 1;
-        left.put_shard(batch);
-        if is_here {
-            return None;
-        }
-        new.put_shard(batch);
-        new.put_applied(batch);
-        let (engine, clock, config) = (self.engine.clone(), self.clock.clone(), self.config.clone());
-        Some(Arc::new(Shard::new(new, engine, clock, self.node, config)))
     }
 }
 

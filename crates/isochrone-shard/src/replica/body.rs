@@ -192,7 +192,7 @@ impl PreparedPiece {
 impl Replicated {
     /// Applies [`Command::Append`].
     pub(crate) fn append(&self, batch: &mut WriteBatch, id: &PieceId, offset: u64, bytes: &Bytes) -> Outcome {
-        if !self.range.contains(&id.key) {
+        if !self.ranges.contains(&id.key) {
             return Outcome::Rejected("the piece is not in the shard");
         }
         let key = RecordKey::of(id);

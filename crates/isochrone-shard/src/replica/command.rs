@@ -18,12 +18,14 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{
-    Bytes, Key, KeyRange, LogIndex, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId, Value, version,
+    Bytes, Key, KeyRange, LogIndex, NodeId, PieceNo, RangeSet, ShardId, Term, Timestamp, TxnId, Value, bank,
+    version,
 };
 use isochrone_kv::sequence::Append;
 
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
 use crate::lifecycle::admin::Admin;
+use crate::lifecycle::split::Cut;
 use crate::replica::record::RecordKey;
 
 /// The version of the encoding.
@@ -32,10 +34,13 @@ pub const VERSION: u8 = 1;
 pub const VERSION_STAGED: u8 = 2;
 /// That of entries that carry follow-ups, drop a range, or belong to a sequence.
 pub const VERSION_PIGGYBACKED: u8 = 3;
+/// That of splits, merges and boundaries that need shards with sets of ranges.
+pub const VERSION_SETS: u8 = 4;
 
 /// The cluster version that an entry needs.
 pub(crate) fn cluster_version(payload: &[u8]) -> u32 {
     match payload.first() {
+        Some(&VERSION_SETS) => version::RANGE_SETS,
         Some(&VERSION_PIGGYBACKED) => version::PIGGYBACKING,
         Some(&VERSION_STAGED) => version::STAGING,
         _ => version::OLDEST,
@@ -77,9 +82,36 @@ pub struct LoggedPiece {
     pub max_ts: Timestamp,
     /// W, sorted by key.
     pub writes: Vec<Change>,
-    /// From the first to the last key of V, where that is not all between keys of W: what a split that was logged first
-    /// takes away from the shard was validated in vain (R2).
-    pub validated: Option<KeyRange>,
+    /// What a split that was logged first takes away from the shard was validated in vain (R2).
+    pub validated: Validated,
+}
+
+/// Where the keys of V lie.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Validated {
+    /// Between the first and the last key of W, or else in this range. The piece lies in one range of its
+    /// shard.
+    Near(Option<KeyRange>),
+    /// In these ranges. Only a shard with several ranges logs this.
+    Within(RangeSet),
+}
+
+impl Validated {
+    /// For a piece that lies in these ranges: the span of V in each.
+    pub(crate) fn within(piece: &Piece, shard: &RangeSet) -> Validated {
+        let spans = RangeSet::from_iter(piece.validate.iter().map(|v| v.range.clone()));
+        let by_range =
+            spans.iter().as_slice().chunk_by(|a, b| shard.range_of(&a.start) == shard.range_of(&b.start));
+        let hull = |spans: &[KeyRange]| KeyRange::new(&*spans[0].start, &*spans[spans.len() - 1].end);
+        Validated::Within(by_range.map(hull).collect())
+    }
+
+    pub(crate) fn ranges(&self) -> &[KeyRange] {
+        match self {
+            Validated::Near(range) => range.as_slice(),
+            Validated::Within(ranges) => ranges.iter().as_slice(),
+        }
+    }
 }
 
 /// How large the writes are that a staged piece keeps in the engine.
@@ -118,6 +150,8 @@ fn validated(piece: &Piece) -> Option<KeyRange> {
 
 /// Bit of the mode's byte: a range that was validated follows the writes.
 const VALIDATED: u8 = 2;
+/// The same for a set of ranges.
+const VALIDATED_SET: u8 = 8;
 
 pub(crate) fn put_pieces(out: &mut Vec<u8>, pieces: &[PieceRef]) {
     put_u64(out, pieces.len() as u64);
@@ -179,7 +213,20 @@ impl LoggedPiece {
             deadline: piece.deadline,
             max_ts: piece.max_ts,
             writes,
-            validated: validated(piece),
+            validated: Validated::Near(validated(piece)),
+        }
+    }
+
+    /// R2: do these ranges hold all that the piece writes and validates?
+    pub(crate) fn lies_in(&self, shard: &RangeSet) -> bool {
+        let Some(own) = shard.range_of(self.find_key()) else { return false };
+        let mut written = self.writes.iter().map(|w| &w.key);
+        match &self.validated {
+            _ if bank::has("validated-range-may-leave") => written.all(|key| shard.contains(key)),
+            Validated::Near(range) => {
+                written.all(|key| own.contains(key)) && range.iter().all(|range| own.contains_range(range))
+            }
+            Validated::Within(ranges) => written.all(|key| shard.contains(key)) && shard.contains_set(ranges),
         }
     }
 
@@ -204,7 +251,12 @@ impl LoggedPiece {
         put_pieces(out, &self.pieces);
         put_u64(out, u64::from(self.anchor));
         put_ts(out, self.candidate);
-        out.push(mode_byte(self.mode) | if self.validated.is_some() { VALIDATED } else { 0 });
+        let form = match self.validated {
+            Validated::Near(None) => 0,
+            Validated::Near(Some(_)) => VALIDATED,
+            Validated::Within(_) => VALIDATED_SET,
+        };
+        out.push(mode_byte(self.mode) | form);
         put_ts(out, self.deadline);
         put_ts(out, self.max_ts);
         put_u64(out, self.writes.len() as u64);
@@ -216,9 +268,13 @@ impl LoggedPiece {
                 put_value(out, value);
             }
         }
-        if let Some(range) = &self.validated {
-            put_bytes(out, &range.start);
-            put_bytes(out, &range.end);
+        match &self.validated {
+            Validated::Near(None) => {}
+            Validated::Near(Some(range)) => {
+                put_bytes(out, &range.start);
+                put_bytes(out, &range.end);
+            }
+            Validated::Within(ranges) => ranges.encode(out),
         }
     }
 
@@ -228,14 +284,16 @@ impl LoggedPiece {
         let anchor = r.u32()?;
         let candidate = r.ts()?;
         let kind = r.u8()?;
-        let mode = mode_of(kind & !VALIDATED)?;
+        let mode = mode_of(kind & !(VALIDATED | VALIDATED_SET))?;
         let (deadline, max_ts) = (r.ts()?, r.ts()?);
         let writes = (0..r.count(2)?)
             .map(|_| Ok(Change { key: r.key()?, value: take_value(r)? }))
             .collect::<Result<_, DecodeError>>()?;
-        let validated = match kind & VALIDATED {
-            0 => None,
-            _ => Some(KeyRange { start: r.key()?, end: r.key()? }),
+        let validated = match kind & (VALIDATED | VALIDATED_SET) {
+            0 => Validated::Near(None),
+            VALIDATED => Validated::Near(Some(KeyRange { start: r.key()?, end: r.key()? })),
+            VALIDATED_SET => Validated::Within(RangeSet::decode(r)?),
+            _ => return Err(DecodeError::Invalid("mode")),
         };
         Ok(LoggedPiece { txn, piece, pieces, anchor, candidate, mode, deadline, max_ts, writes, validated })
     }
@@ -343,17 +401,15 @@ pub enum Command {
     },
     /// No change: the entry is for its closed timestamp, or for the follow-ups that it carries.
     Close,
-    /// Cuts the shard in two.
+    /// Cuts the shard in two. The part without its founding key is the right half (M5).
     Split {
-        /// First key of the right half.
-        at: Key,
+        /// Where.
+        cut: Cut,
         /// The id of the right half.
         right: ShardId,
         /// Everything up to this index is in the right half when it is born: its log begins at the next one. 0 in the
         /// logs of the first builds.
         born_at: LogIndex,
-        /// The boundary stays: somebody asked for it.
-        sticky: bool,
     },
     /// See [`Admin`].
     Admin(Admin),
@@ -509,7 +565,9 @@ impl Command {
     fn version(&self) -> u8 {
         match self {
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
-            Command::Admin(_) | Command::Split { sticky: false, .. } => VERSION_STAGED,
+            Command::Admin(admin) if admin.needs_range_sets() => VERSION_SETS,
+            Command::Split { cut: Cut::Around(_), .. } => VERSION_SETS,
+            Command::Admin(_) | Command::Split { cut: Cut::At(_), .. } => VERSION_STAGED,
             Command::DropRange { .. } | Command::Sequenced(_) => VERSION_PIGGYBACKED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
                 VERSION_STAGED
@@ -597,7 +655,8 @@ impl Entry {
             Command::RaiseFloor { .. } => 8,
             Command::Lease { .. } => 9,
             Command::Close => 10,
-            Command::Split { sticky: false, .. } => 18,
+            Command::Split { cut: Cut::At(_), .. } => 18,
+            Command::Split { cut: Cut::Around(_), .. } => 20,
             Command::Admin(_) => ADMIN,
             Command::Split { born_at: 0, .. } => 11,
             Command::ClearRange { .. } => 12,
@@ -646,10 +705,13 @@ impl Entry {
             Command::Close | Command::Release => {}
             Command::Admin(admin) => admin.encode(&mut out),
             Command::Sequenced(append) => crate::sequence::put_append(&mut out, append),
-            Command::Split { at, right, born_at, sticky } => {
-                put_bytes(&mut out, at);
+            Command::Split { cut, right, born_at } => {
+                match cut {
+                    Cut::Boundary(at) | Cut::At(at) => put_bytes(&mut out, at),
+                    Cut::Around(keys) => keys.encode(&mut out),
+                }
                 put_u64(&mut out, right.0);
-                if *born_at > 0 || !sticky {
+                if *born_at > 0 || !matches!(cut, Cut::Boundary(_)) {
                     put_u64(&mut out, *born_at);
                 }
             }
@@ -676,7 +738,7 @@ impl Entry {
         }
         let mut r = Reader::new(payload.clone());
         let version = r.u8()?;
-        if !matches!(version, VERSION | VERSION_STAGED | VERSION_PIGGYBACKED) {
+        if !matches!(version, VERSION | VERSION_STAGED | VERSION_PIGGYBACKED | VERSION_SETS) {
             return Err(DecodeError::Invalid("version of a shard's log entry"));
         }
         let kind = r.u8()?;
@@ -692,8 +754,13 @@ impl Entry {
             8 => Command::RaiseFloor { to: r.ts()? },
             9 => Command::Lease { holder: NodeId(r.u32()?) },
             10 => Command::Close,
-            11 => Command::Split { at: r.key()?, right: ShardId(r.u64()?), born_at: 0, sticky: true },
-            18 => Command::Split { at: r.key()?, right: ShardId(r.u64()?), born_at: r.u64()?, sticky: false },
+            11 => Command::Split { cut: Cut::Boundary(r.key()?), right: ShardId(r.u64()?), born_at: 0 },
+            18 => Command::Split { cut: Cut::At(r.key()?), right: ShardId(r.u64()?), born_at: r.u64()? },
+            20 => Command::Split {
+                cut: Cut::Around(RangeSet::decode(&mut r)?),
+                right: ShardId(r.u64()?),
+                born_at: r.u64()?,
+            },
             ADMIN => Command::Admin(Admin::decode(&mut r)?),
             12 => Command::ClearRange { range: KeyRange { start: r.key()?, end: r.key()? } },
             13 => Command::RaiseGcThreshold { to: r.ts()? },
@@ -701,7 +768,7 @@ impl Entry {
             15 => Command::Release,
             16 => match (r.key()?, ShardId(r.u64()?), r.u64()?) {
                 (_, _, 0) => return Err(DecodeError::Invalid("first index of a shard's log")),
-                (at, right, born_at) => Command::Split { at, right, born_at, sticky: true },
+                (at, right, born_at) => Command::Split { cut: Cut::Boundary(at), right, born_at },
             },
             0x40 => Command::Stage {
                 piece: LoggedPiece::decode(&mut r)?,
@@ -776,6 +843,18 @@ mod tests {
         vec(any::<u8>(), 0..8)
     }
 
+    fn range() -> impl Strategy<Value = KeyRange> {
+        (key(), key()).prop_map(|(start, end)| KeyRange { start, end })
+    }
+
+    fn ranges() -> impl Strategy<Value = RangeSet> {
+        vec(range(), 0..4).prop_map(RangeSet::from)
+    }
+
+    fn cut() -> impl Strategy<Value = Cut> {
+        prop_oneof![key().prop_map(Cut::At), key().prop_map(Cut::Boundary), ranges().prop_map(Cut::Around)]
+    }
+
     fn id() -> impl Strategy<Value = PieceId> {
         (any::<u128>(), any::<u32>(), key(), any::<u64>()).prop_map(|(t, piece, key, d)| PieceId {
             txn: TxnId(t),
@@ -794,8 +873,10 @@ mod tests {
         let refs = vec((any::<u32>(), key()).prop_map(|(piece, key)| PieceRef { piece, key }), 0..4);
         let value = proptest::option::of(vec(any::<u8>(), 0..8).prop_map(Bytes::from));
         let writes = vec((key(), value).prop_map(|(key, value)| Change { key, value }), 0..4);
-        let validated = proptest::option::of((key(), key()));
-        let validated = validated.prop_map(|v| v.map(|(start, end)| KeyRange { start, end }));
+        let validated = prop_oneof![
+            proptest::option::of(range()).prop_map(Validated::Near),
+            ranges().prop_map(Validated::Within)
+        ];
         let mode = prop_oneof![Just(Mode::AtMax), Just(Mode::AtCandidate), Just(Mode::Staged)];
         (id(), refs, any::<u32>(), any::<(u64, u64)>(), mode, writes, validated).prop_map(
             |(id, pieces, anchor, (c, m), mode, writes, validated)| LoggedPiece {
@@ -841,9 +922,9 @@ mod tests {
             ts().prop_map(|to| Command::RaiseFloor { to }),
             any::<u32>().prop_map(|n| Command::Lease { holder: NodeId(n) }),
             Just(Command::Close),
-            (key(), any::<u64>(), 0u64..20).prop_map(|(at, s, born_at)| Command::Split {
-                sticky: s % 2 == 0,
-                at,
+            (key(), any::<bool>()).prop_map(|(key, stays)| Command::Admin(Admin::Boundary(key, stays))),
+            (cut(), any::<u64>(), 0u64..20).prop_map(|(cut, s, born_at)| Command::Split {
+                cut,
                 right: ShardId(s),
                 born_at
             }),
@@ -900,7 +981,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_never_panics(mut b: Vec<u8>, kind in 0u8..20) {
+        fn garbage_never_panics(mut b: Vec<u8>, kind in 0u8..21) {
             let _ = Entry::decode(&[&[VERSION_PIGGYBACKED, SEQUENCED], &b[..]].concat().into());
             let _ = Entry::decode(&b.clone().into());
             b.splice(0..0, [VERSION, kind]);

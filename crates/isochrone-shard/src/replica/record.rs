@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{
-    Bytes, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, ShardId, Term, Timestamp, TxnId,
+    Bytes, Key, KeyRange, LogIndex, Members, NodeId, PieceNo, RangeSet, ShardId, Term, Timestamp, TxnId,
 };
 use isochrone_storage::mvcc;
 
@@ -52,6 +52,8 @@ const DESCRIPTOR_VERSION: u8 = 3;
 const DESCRIPTOR_VERSION_MERGES: u8 = 4;
 /// That of a quiet shard.
 const DESCRIPTOR_VERSION_QUIET: u8 = 5;
+/// That of a shard whose keys no earlier version can describe.
+const DESCRIPTOR_VERSION_SETS: u8 = 6;
 /// Name of the descriptor among a shard's state.
 pub(crate) const SHARD: &[u8] = b"shard";
 /// Name of the progress among a shard's state.
@@ -306,12 +308,16 @@ impl Tombstone {
 #[derive(Debug)]
 pub(crate) struct Replicated {
     pub(crate) shard: ShardId,
-    pub(crate) range: KeyRange,
+    pub(crate) ranges: RangeSet,
+    /// Its lowest key at its creation. No split takes it away (M5).
+    pub(crate) founding_key: Key,
+    /// Placement has chosen its keys by the transactions that use them.
+    pub(crate) is_grouped: bool,
     /// The members of its Raft group; empty in shards of the first builds, whose one node is the voter.
     pub(crate) members: Members,
     pub(crate) epoch: u64,
-    /// Its first key stays a boundary.
-    pub(crate) sticky: bool,
+    /// The starts of its ranges that somebody has asked for, in ascending order. No merge removes one (M6).
+    pub(crate) boundaries: Arc<[Key]>,
     /// The last step of a merge that has not ended.
     pub(crate) merge: Option<(MergeStep, MergeId)>,
     /// The mark of a quiet shard: timestamps above the read limit may have been closed under this epoch.
@@ -332,13 +338,15 @@ pub(crate) struct Replicated {
 }
 
 impl Replicated {
-    pub(crate) fn new(shard: ShardId, range: KeyRange) -> Replicated {
+    pub(crate) fn new(shard: ShardId, ranges: RangeSet) -> Replicated {
         Replicated {
             shard,
-            range,
+            founding_key: ranges.start().to_vec(),
+            boundaries: [ranges.start().to_vec()].into(),
+            ranges,
+            is_grouped: false,
             members: Members::default(),
             epoch: 1,
-            sticky: true,
             merge: None,
             quiet: None,
             truncate_to: 0,
@@ -369,26 +377,51 @@ impl Replicated {
         self.prepared.values().map(|p| p.p()).min()
     }
 
+    pub(crate) fn set_boundary(&mut self, key: &[u8], stays: bool) {
+        let mut all = Vec::from_iter(self.boundaries.iter().filter(|other| *other != key).cloned());
+        all.extend(stays.then(|| key.to_vec()));
+        all.sort_unstable();
+        self.boundaries = all.into();
+    }
+
+    /// Is it one range that begins with its founding key, as every shard is that is not grouped?
+    pub(crate) fn is_one_range(&self) -> bool {
+        self.ranges.len() == 1 && self.founding_key == self.ranges.start()
+    }
+
+    /// Does its descriptor need cluster version 4?
+    pub(crate) fn needs_range_sets(&self) -> bool {
+        self.is_grouped
+            || !self.is_one_range()
+            || self.merge.as_ref().is_some_and(|(_, id)| id.right_key.is_some())
+    }
+
     pub(crate) fn encode_shard(&self) -> Vec<u8> {
-        let mut out = vec![DESCRIPTOR_VERSION];
-        put_bytes(&mut out, &self.range.start);
-        put_bytes(&mut out, &self.range.end);
+        let (mut out, hull) = (vec![DESCRIPTOR_VERSION], self.ranges.hull());
+        put_bytes(&mut out, &hull.start);
+        put_bytes(&mut out, &hull.end);
         put_u64(&mut out, self.epoch);
         put_ts(&mut out, self.floor);
         put_ts(&mut out, self.gc_threshold);
         put_u64(&mut out, u64::from(self.holder.0));
         self.members.encode(&mut out);
         put_u64(&mut out, self.truncate_to);
-        if !self.sticky || self.merge.is_some() || self.quiet.is_some() {
-            out[0] = DESCRIPTOR_VERSION_MERGES;
-            out.push(u8::from(self.sticky));
-            if let Some(epoch) = self.quiet {
-                out[0] = DESCRIPTOR_VERSION_QUIET;
-                epoch.encode(&mut out);
-            }
-            if let Some((step, id)) = self.merge {
-                id.encode(step, &mut out);
-            }
+        if self.needs_range_sets() {
+            out[0] = DESCRIPTOR_VERSION_SETS;
+            self.ranges.encode(&mut out);
+            put_bytes(&mut out, &self.founding_key);
+            put_u64(&mut out, self.boundaries.len() as u64);
+            self.boundaries.iter().for_each(|key| put_bytes(&mut out, key));
+            out.extend([self.is_grouped, self.quiet.is_some()].map(u8::from));
+        } else if self.boundaries.is_empty() || self.merge.is_some() || self.quiet.is_some() {
+            out[0] = if self.quiet.is_some() { DESCRIPTOR_VERSION_QUIET } else { DESCRIPTOR_VERSION_MERGES };
+            out.push(u8::from(!self.boundaries.is_empty()));
+        }
+        if let Some(epoch) = self.quiet {
+            epoch.encode(&mut out);
+        }
+        if let Some((step, id)) = &self.merge {
+            id.encode(*step, &mut out);
         }
         out
     }
@@ -410,10 +443,10 @@ impl Replicated {
     ) -> Result<Replicated, DecodeError> {
         let mut r = Reader::new(descriptor);
         let version = r.u8()?;
-        if version == 0 || version > DESCRIPTOR_VERSION_QUIET {
+        if version == 0 || version > DESCRIPTOR_VERSION_SETS {
             return Err(DecodeError::Invalid("version of a shard's descriptor"));
         }
-        let mut out = Replicated::new(shard, KeyRange { start: r.key()?, end: r.key()? });
+        let mut out = Replicated::new(shard, KeyRange { start: r.key()?, end: r.key()? }.into());
         out.epoch = r.u64()?;
         out.floor = r.ts()?;
         out.gc_threshold = r.ts()?;
@@ -426,9 +459,19 @@ impl Replicated {
             out.truncate_to = r.u64()?;
         }
         if version >= DESCRIPTOR_VERSION_MERGES {
-            out.sticky = r.u8()? != 0;
-            out.quiet = (version >= DESCRIPTOR_VERSION_QUIET).then(|| Epoch::decode(&mut r)).transpose()?;
+            let mut is_quiet = version == DESCRIPTOR_VERSION_QUIET;
+            if version == DESCRIPTOR_VERSION_SETS {
+                (out.ranges, out.founding_key) = (RangeSet::decode(&mut r)?, r.key()?);
+                out.boundaries = (0..r.count(1)?).map(|_| r.key()).collect::<Result<_, _>>()?;
+                (out.is_grouped, is_quiet) = (r.u8()? != 0, r.u8()? != 0);
+            } else if r.u8()? == 0 {
+                out.boundaries = Arc::default();
+            }
+            out.quiet = is_quiet.then(|| Epoch::decode(&mut r)).transpose()?;
             out.merge = (r.remaining() > 0).then(|| MergeId::decode(&mut r)).transpose()?;
+        }
+        if !out.ranges.contains(&out.founding_key) {
+            return Err(DecodeError::Invalid("keys of a shard"));
         }
         r.finish()?;
         let mut r = Reader::new(applied);
@@ -504,13 +547,13 @@ mod tests {
 
     #[test]
     fn descriptors_of_the_first_builds_still_open() {
-        let mut new = Replicated::new(ShardId(7), KeyRange::new(*b"a", *b"m"));
+        let mut new = Replicated::new(ShardId(7), KeyRange::new(*b"a", *b"m").into());
         (new.epoch, new.floor, new.gc_threshold, new.holder) = (3, Timestamp(4), Timestamp(5), NodeId(6));
         let mut old = new.encode_shard();
         old[0] = 1;
         old.truncate(old.len() - 4); // no members, no truncation
         let r = Replicated::decode(ShardId(7), old.into(), new.encode_applied().into()).unwrap();
-        assert_eq!((r.range, r.epoch, r.floor), (new.range.clone(), 3, Timestamp(4)));
+        assert_eq!((r.ranges, r.epoch, r.floor), (new.ranges.clone(), 3, Timestamp(4)));
         assert_eq!(
             (r.gc_threshold, r.holder, r.members, r.truncate_to),
             (Timestamp(5), NodeId(6), Members::default(), 0)

@@ -60,7 +60,7 @@ pub(crate) fn delete_parts(batch: &mut WriteBatch, key: &[u8], piece: &LoggedPie
     let value = |v: &Option<Bytes>| v.as_ref().map_or(0, Bytes::len);
     let writes: usize = piece.writes.iter().map(|w| w.key.len() + value(&w.value) + 32).sum();
     let pieces: usize = piece.pieces.iter().map(|p| p.key.len() + 32).sum();
-    let validated = piece.validated.as_ref().map_or(0, |v| v.start.len() + v.end.len());
+    let validated: usize = piece.validated.ranges().iter().map(|v| v.start.len() + v.end.len() + 32).sum();
     let bytes_max = writes + pieces + validated + 256;
     if bytes_max > PART_BYTES {
         (0..bytes_max.div_ceil(PART_BYTES)).for_each(|n| batch.delete(part_key(key, n as u32)));
@@ -119,7 +119,7 @@ mod tests {
 
     use super::*;
     use crate::api::Mode;
-    use crate::replica::command::Change;
+    use crate::replica::command::{Change, Validated};
 
     fn piece(value: usize) -> LoggedPiece {
         let write = |n: u8| Change { key: vec![n; 3], value: Some(vec![n; value].into()) };
@@ -133,7 +133,7 @@ mod tests {
             deadline: Timestamp(2),
             max_ts: Timestamp(3),
             writes: vec![write(1), write(2)],
-            validated: None,
+            validated: Validated::Near(None),
         }
     }
 

@@ -21,11 +21,13 @@
 //!        order, and what a crash leaves of an engine is a prefix of its batches.)
 //!   SN3  Installing starts over after a crash at any point, with the same result; where it was done it does nothing.
 //!   SN4  What is staged under its own name is complete, and is read and checked once more before anything is touched.
+//!   SN6  A replica whose snapshot SN1 refuses gives its old keys up. Otherwise two shards that have swapped
+//!        ranges would refuse each other's snapshots for ever. Raft has left the old state behind by then.
 //!
 //! Removing a replica that left its group goes the same way without (3), and leaves a mark "removed" until a snapshot brings the
 //! shard back.
 //!
-//! How it fails: [`SnapshotError`] says what the caller does. A file that has rotted, or a snapshot that SN1 refuses,
+//! How it fails: [`SnapshotError`] says what the caller does. A file that has rotted
 //! touches nothing. A crash or an error in the middle leaves a shard that is not there ([`Shards::interrupted`]) until
 //! the same or a newer snapshot is installed.
 
@@ -38,7 +40,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
-use isochrone_base::{Bytes, KeyRange, LogIndex, Members, ShardId, Term, bank, version};
+use isochrone_base::{Bytes, KeyRange, LogIndex, Members, RangeSet, ShardId, Term, bank, version};
 use isochrone_env::{Disk, DiskFile, OpenMode};
 use isochrone_storage::mvcc::{self, Space};
 use isochrone_storage::{ScanIter, Snapshot};
@@ -51,8 +53,8 @@ use crate::shards::Shards;
 /// Version 1 of a file's description had voters in place of members.
 const META_VERSION: u8 = 2;
 /// A chunk's version is the cluster version in which its rows lie: in version 1 nothing lies in parts, and
-/// only a shard with unversioned rows needs version 3.
-const CHUNK_VERSIONS: RangeInclusive<u32> = version::OLDEST..=version::SEQUENCES;
+/// only a shard with unversioned rows needs version 3, and only one with a set of ranges version 4.
+const CHUNK_VERSIONS: RangeInclusive<u32> = version::OLDEST..=version::RANGE_SETS;
 const VERSION: u8 = 1;
 const MAGIC: &[u8] = b"isochrone snapshot 1\n";
 /// Extension of a file that is complete, and of one that is not.
@@ -248,24 +250,18 @@ fn decode_meta(bytes: &Bytes) -> Result<SnapshotMeta, SnapshotError> {
 }
 
 /// The mark "installing": the keys that are doomed.
-fn encode_mark(ranges: &[KeyRange]) -> Vec<u8> {
+fn encode_mark(ranges: &RangeSet) -> Vec<u8> {
     let mut out = vec![VERSION];
-    put_u64(&mut out, ranges.len() as u64);
-    for r in ranges {
-        put_bytes(&mut out, &r.start);
-        put_bytes(&mut out, &r.end);
-    }
+    ranges.encode(&mut out);
     out
 }
 
-pub(crate) fn decode_mark(bytes: Bytes) -> Result<Vec<KeyRange>, DecodeError> {
+pub(crate) fn decode_mark(bytes: Bytes) -> Result<RangeSet, DecodeError> {
     let mut r = Reader::new(bytes);
     if r.u8()? != VERSION {
         return Err(DecodeError::Invalid("version of the mark of an installation"));
     }
-    let ranges = (0..r.count(ROW_BYTES_MIN)?)
-        .map(|_| Ok(KeyRange { start: r.key()?, end: r.key()? }))
-        .collect::<Result<_, DecodeError>>()?;
+    let ranges = RangeSet::decode(&mut r)?;
     r.finish()?;
     Ok(ranges)
 }
@@ -427,7 +423,7 @@ pub struct StagedReader {
     file: Arc<dyn DiskFile>,
     meta: SnapshotMeta,
     chunks: Vec<(u64, u32)>,
-    range: KeyRange,
+    ranges: RangeSet,
     epoch: u64,
     merge: Option<(MergeStep, MergeId)>,
 }
@@ -485,7 +481,7 @@ impl StagedReader {
             file,
             meta,
             chunks,
-            range: repl.range,
+            ranges: repl.ranges,
             epoch: repl.epoch,
             merge: repl.merge,
         })
@@ -497,8 +493,8 @@ impl StagedReader {
     }
 
     /// The keys of the shard then.
-    pub fn range(&self) -> &KeyRange {
-        &self.range
+    pub fn ranges(&self) -> &RangeSet {
+        &self.ranges
     }
 
     fn chunk(&self, (at, n): (u64, u32)) -> Result<Chunk, SnapshotError> {
@@ -546,10 +542,10 @@ impl Checked {
         let prefix = mvcc::record_prefix(shard);
         let inside = match key.first() {
             Some(b) if *b == Space::Data.byte() || *b == Space::Unversioned.byte() => {
-                repl.range.contains(mvcc::user_key(key))
+                repl.ranges.contains(mvcc::user_key(key))
             }
-            Some(b) if *b == Space::History.byte() => repl.range.contains(&mvcc::parse_history_key(key)?.0),
-            Some(b) if *b == Space::Overflow.byte() => repl.range.contains(&mvcc::parse_overflow_key(key)?),
+            Some(b) if *b == Space::History.byte() => repl.ranges.contains(&mvcc::parse_history_key(key)?.0),
+            Some(b) if *b == Space::Overflow.byte() => repl.ranges.contains(&mvcc::parse_overflow_key(key)?),
             Some(_) if key.starts_with(&prefix) => {
                 if let Some((key, record)) = self.records.row(key.slice(prefix.len()..), value)? {
                     repl.load_record(key, record)?;
@@ -595,21 +591,23 @@ impl Shards {
         }
         let first = [(SHARD, repl.encode_shard()), (APPLIED, repl.encode_applied())]
             .map(|(name, value)| (mvcc::state_key(shard, name).into(), value.into()));
-        let mut parts = VecDeque::from([
-            KeyRange::prefix(&mvcc::record_prefix(shard)),
-            Space::Data.range(&repl.range),
-            mvcc::history_range(&repl.range),
-            mvcc::overflow_range(&repl.range),
-        ]);
+        let mut parts = VecDeque::from([KeyRange::prefix(&mvcc::record_prefix(shard))]);
+        parts.extend(repl.ranges.iter().map(|range| Space::Data.range(range)));
+        parts.extend(repl.ranges.iter().map(mvcc::history_range));
+        parts.extend(repl.ranges.iter().map(mvcc::overflow_range));
         if bank::has("snapshot-without-records") {
             parts.pop_front();
         }
-        let unversioned = Space::Unversioned.range(&repl.range);
-        if snapshot.scan(&unversioned, false).next().transpose()?.is_some()
-            && !bank::has("snapshot-without-unversioned-rows")
-        {
-            version = version::SEQUENCES;
-            parts.push_back(unversioned);
+        for unversioned in repl.ranges.iter().map(|range| Space::Unversioned.range(range)) {
+            if snapshot.scan(&unversioned, false).next().transpose()?.is_some()
+                && !bank::has("snapshot-without-unversioned-rows")
+            {
+                version = version::SEQUENCES;
+                parts.push_back(unversioned);
+            }
+        }
+        if repl.needs_range_sets() {
+            version = version::RANGE_SETS;
         }
         Ok(ShardSnapshot {
             meta: SnapshotMeta { shard, index: repl.applied, term: repl.applied_term, members: repl.members },

@@ -573,7 +573,7 @@ fn splits_look_the_same_on_every_replica() {
     let created = f.shards.apply_entries(LEFT, &log).unwrap();
     assert_eq!(created.len(), 1);
     let new = &created[0];
-    assert_eq!((new.shard, &new.range, new.epoch), (ShardId(3), &KeyRange::new("e", "m"), 2));
+    assert_eq!((new.shard, &new.ranges, new.epoch), (ShardId(3), &KeyRange::new("e", "m").into(), 2));
     assert_eq!((new.applied, &new.members.voters[..], new.campaign), (INIT_INDEX, &VOTERS[..], false));
     assert_eq!(f.shards.get(ShardId(3)).unwrap().state().applied_term, INIT_TERM);
     let left = |engine: &MemEngine| {
@@ -598,11 +598,11 @@ fn splits_look_the_same_on_every_replica() {
     assert_eq!(left(&f.engine), left(&w.engine), "the same replicated state of the left half");
     assert_eq!(f.shards.get(ShardId(3)).unwrap().state(), before);
     assert_eq!(f.shards.of_key(b"f").unwrap().id(), ShardId(3));
-    assert_eq!(f.shards.of_key(b"b").unwrap().range(), KeyRange::new("", "e"));
+    assert_eq!(f.shards.of_key(b"b").unwrap().ranges(), KeyRange::new("", "e").into());
     assert_eq!(isochrone_storage::mvcc::newest_ts(&f.engine, b"f").unwrap(), Some(later));
     // An id that another shard has stops the replica: it is never guessed.
     let f = follower(&w);
-    let bad = Command::Split { at: Key::from("e"), right: RIGHT, born_at: INIT_INDEX, sticky: true };
+    let bad = Command::Split { cut: crate::Cut::Boundary(Key::from("e")), right: RIGHT, born_at: INIT_INDEX };
     let entry = crate::replica::command::Entry {
         term: 1,
         seq: 1,
@@ -631,7 +631,7 @@ fn the_right_half_is_campaigned_for_where_the_left_one_is_led() {
 fn shards_of_the_first_builds_split_as_they_did() {
     // Their logs begin at the first index, and so do those of the right halves that their logs create.
     let f = follower(&World::new());
-    let old = Command::Split { at: Key::from("e"), right: ShardId(3), born_at: 0, sticky: true };
+    let old = Command::Split { cut: crate::Cut::Boundary(Key::from("e")), right: ShardId(3), born_at: 0 };
     let entry = crate::replica::command::Entry {
         term: 1,
         seq: 1,

@@ -638,7 +638,7 @@ pub(super) fn everything(engine: &dyn Reader) -> Vec<(Bytes, Bytes)> {
 impl Follower {
     /// Puts rows and state of a shard of the leader into the engine, behind everybody's back.
     pub(super) fn plant(&self, w: &World, shard: ShardId) {
-        let range = w.shards.get(shard).unwrap().range();
+        let range = w.shards.get(shard).unwrap().ranges();
         let mut batch = isochrone_storage::WriteBatch::new();
         for (key, value) in everything(&w.engine) {
             let mine = match key[0] {

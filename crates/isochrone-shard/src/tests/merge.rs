@@ -11,7 +11,7 @@ use crate::lifecycle::merge::MergeStep::{self, *};
 use crate::replica::command::Command;
 use crate::{Admin, Config};
 
-const ID: MergeId = MergeId { left: (LEFT, 1), right: (RIGHT, 1) };
+const ID: MergeId = MergeId { left: (LEFT, 1), right: (RIGHT, 1), right_key: None };
 
 /// Was the step taken?
 fn step(w: &World, step: MergeStep) -> bool {
@@ -161,7 +161,7 @@ fn dd1_a_merge_drops_the_dead_spans_from_before_a_split() {
     now(w.client.administer(b"e", Admin::Sticky(false))).unwrap();
     let [left, right] = [LEFT, ShardId(7)].map(|id| (id, w.shards.get(id).unwrap().meta().epoch));
     for (key, step) in [(b"a", Begin), (b"e", Freeze), (b"a", Commit), (b"a", End)] {
-        now(w.client.administer(key, Admin::Merge(step, MergeId { left, right }))).unwrap();
+        now(w.client.administer(key, Admin::Merge(step, MergeId { left, right, right_key: None }))).unwrap();
     }
     assert_eq!(rows(&w), 1);
 }

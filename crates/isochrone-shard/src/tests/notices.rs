@@ -362,9 +362,9 @@ fn r35_a_merge_resolves_noticed_pieces_and_keeps_their_tombstones() {
     let w = World::in_cluster(Config::default());
     let (piece, c) = noticed(&w, &[("z", "1")]);
     now(w.client.administer(b"m", Admin::Sticky(false))).unwrap();
-    let merge = MergeId { left: (LEFT, 1), right: (RIGHT, 1) };
+    let merge = MergeId { left: (LEFT, 1), right: (RIGHT, 1), right_key: None };
     for (key, step) in [(b"a", Begin), (b"m", Freeze), (b"a", Commit), (b"a", End)] {
-        now(w.client.administer(key, Admin::Merge(step, merge))).unwrap();
+        now(w.client.administer(key, Admin::Merge(step, merge.clone()))).unwrap();
     }
     assert_resolved_early(&w, &piece, c);
 }

@@ -707,7 +707,7 @@ fn compare(w: &World, f: &Follower) {
             // Its left half came by a snapshot from after the split.
             f.shards.install(&open_staged(&w.shards, meta.shard, 1_000)).unwrap();
         }
-        let of = |engine: &dyn isochrone_storage::Reader| rows(engine, meta.shard, &meta.range);
+        let of = |engine: &dyn isochrone_storage::Reader| rows(engine, meta.shard, &meta.ranges);
         assert!(of(&f.engine) == of(&w.engine), "replicas of shard {} differ", meta.shard);
     }
     let ranges = |s: &crate::Shards| s.ranges(&KeyRange::all());
@@ -833,8 +833,8 @@ fn run(seed: u64, seen: &mut Seen) -> u64 {
         tasks.append(&mut ctx.spawned.lock().unwrap());
         if step % 40 == 0 {
             for s in w.shards.states() {
-                let count = count_upto(&w, &s.range, s.resolved);
-                history.lock().unwrap().resolved.push((s.range, s.resolved, count));
+                let count = count_upto(&w, &s.ranges.hull(), s.resolved);
+                history.lock().unwrap().resolved.push((s.ranges.hull(), s.resolved, count));
             }
         }
     }

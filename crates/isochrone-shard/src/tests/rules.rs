@@ -121,7 +121,10 @@ fn r2_application_checks_closed_and_bounds_again() {
     let p = one(2, &[("d", "x"), ("f", "x")], None, w.now());
     let mut f = w.client.prepare(p.clone());
     assert!(poll(&mut f).is_pending());
-    w.log_command(LEFT, Command::Split { at: Key::from("e"), right: ShardId(7), born_at: 10, sticky: true });
+    w.log_command(
+        LEFT,
+        Command::Split { cut: crate::Cut::Boundary(Key::from("e")), right: ShardId(7), born_at: 10 },
+    );
     w.land(0);
     assert!(poll(&mut f).is_pending());
     assert_eq!(w.held(), ["refuse"], "R11.3");
@@ -147,7 +150,7 @@ fn r2_what_was_validated_is_still_in_the_shard() {
         assert!(poll(&mut f).is_pending());
         w.log_command(
             LEFT,
-            Command::Split { at: Key::from("e"), right: ShardId(7), born_at: 10, sticky: true },
+            Command::Split { cut: crate::Cut::Boundary(Key::from("e")), right: ShardId(7), born_at: 10 },
         );
         w.land(0);
         if is_left {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::codec::put_bytes;
 use isochrone_base::version::STAGING;
-use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, NodeId, ShardId, Timestamp};
+use isochrone_base::{Bytes, ClusterVersion, Key, KeyRange, NodeId, RangeSet, ShardId, Timestamp};
 use isochrone_clock::Hlc;
 use isochrone_env::fake::{Fault, ManualClock, MemDisk};
 use isochrone_env::{Disk, Random, SplitMix64};
@@ -100,12 +100,12 @@ pub(super) fn open_staged(shards: &Shards, shard: ShardId, bytes_max: usize) -> 
     let (meta, chunks) = chunks(shards.snapshot(shard).unwrap(), bytes_max);
     let path = stage(&disk, &meta, &chunks).unwrap();
     let staged = StagedReader::open(&disk, &path).unwrap();
-    assert_eq!((staged.meta(), staged.range()), (&meta, &shards.get(shard).unwrap().range()));
+    assert_eq!((staged.meta(), staged.ranges()), (&meta, &shards.get(shard).unwrap().ranges()));
     staged
 }
 
 /// Rows of a shard as an engine holds them.
-pub(super) fn rows(engine: &dyn Reader, shard: ShardId, range: &KeyRange) -> Vec<(Bytes, Bytes)> {
+pub(super) fn rows(engine: &dyn Reader, shard: ShardId, range: &RangeSet) -> Vec<(Bytes, Bytes)> {
     let mine = |key: &[u8]| match key[0] {
         b'd' => range.contains(&key[1..]),
         b'h' => range.contains(&mvcc::parse_history_key(key).unwrap().0),
@@ -121,30 +121,32 @@ fn open_shards(engine: Arc<dyn Engine>) -> Arc<Shards> {
 }
 
 /// Everything about a shard is the same on both sides.
-fn same(w: &World, shard: ShardId, shards: &Shards, engine: &dyn Engine) {
+pub(super) fn same(w: &World, shard: ShardId, shards: &Shards, engine: &dyn Engine) {
     let (source, target) = (w.shards.get(shard).unwrap(), shards.get(shard).unwrap());
-    let range = source.range();
+    let range = source.ranges();
     assert_eq!(rows(engine, shard, &range), rows(&w.engine, shard, &range));
     let (a, b) = (source.state_light(), target.state_light());
     assert_eq!(
-        (a.range, a.epoch, a.applied, a.applied_term, a.floor, a.closed, a.resolved, a.gc_threshold),
-        (b.range, b.epoch, b.applied, b.applied_term, b.floor, b.closed, b.resolved, b.gc_threshold)
+        (a.ranges, a.epoch, a.applied, a.applied_term, a.floor, a.closed, a.resolved, a.gc_threshold),
+        (b.ranges, b.epoch, b.applied, b.applied_term, b.floor, b.closed, b.resolved, b.gc_threshold)
     );
     assert_eq!((a.read_limit, a.members, a.truncate_to), (b.read_limit, b.members, b.truncate_to));
     let records = |s: &Shards| s.records(10_000).into_iter().filter(|r| r.shard == shard).collect::<Vec<_>>();
     assert_eq!(records(shards), records(&w.shards));
-    assert_eq!(
-        mvcc::logical_hash(engine, &range, a.gc_threshold).unwrap(),
-        mvcc::logical_hash(&w.engine, &range, a.gc_threshold).unwrap()
-    );
-    // The past reads the same.
-    let snapshots = (w.engine.snapshot(), engine.snapshot());
-    for ms in 0..40 {
-        let ts = a.gc_threshold.max(Timestamp::from_micros(1_000_000_000 + ms * 50));
-        let read = |s: &Arc<dyn Snapshot>| {
-            mvcc::scan_at(s, &range, ts, false).collect::<Result<Vec<_>, _>>().unwrap()
-        };
-        assert_eq!(read(&snapshots.1), read(&snapshots.0));
+    for range in &range {
+        assert_eq!(
+            mvcc::logical_hash(engine, range, a.gc_threshold).unwrap(),
+            mvcc::logical_hash(&w.engine, range, a.gc_threshold).unwrap()
+        );
+        // The past reads the same.
+        let snapshots = (w.engine.snapshot(), engine.snapshot());
+        for ms in 0..40 {
+            let ts = a.gc_threshold.max(Timestamp::from_micros(1_000_000_000 + ms * 50));
+            let read = |s: &Arc<dyn Snapshot>| {
+                mvcc::scan_at(s, range, ts, false).collect::<Result<Vec<_>, _>>().unwrap()
+            };
+            assert_eq!(read(&snapshots.1), read(&snapshots.0));
+        }
     }
 }
 
@@ -239,7 +241,7 @@ fn older(w: &World, engine: &dyn Engine, rng: &SplitMix64) {
         log.iter().position(|e| crate::replica::command::show(&e.2).kind == "split").unwrap_or(log.len());
     f.shards.apply_entries(LEFT, &log[..rng.below(split as u64 + 1) as usize]).unwrap();
     let mut batch = WriteBatch::new();
-    let left = f.shards.get(LEFT).unwrap().range();
+    let left = f.shards.get(LEFT).unwrap().ranges();
     let none = rng.below(4) == 0;
     let junk = rows(&f.engine, LEFT, &left);
     for (key, value) in everything(&f.engine) {
@@ -270,7 +272,7 @@ fn what_is_installed_is_what_was_exported() {
         };
         older(&w, &*engine, &rng);
         let shards = open_shards(engine.clone());
-        let right = rows(&*engine, RIGHT, &KeyRange::new("m", ""));
+        let right = rows(&*engine, RIGHT, &KeyRange::new("m", "").into());
         let meta = shards.install(&staged).unwrap();
         assert_eq!(
             (meta.shard, meta.applied, &meta.members.voters[..]),
@@ -280,7 +282,7 @@ fn what_is_installed_is_what_was_exported() {
         same(&w, LEFT, &shards, &*engine);
         let newest = w.shards.get(LEFT).unwrap().lock().repl.newest;
         assert!(shards.clock.last() >= newest, "S6");
-        assert_eq!(rows(&*engine, RIGHT, &KeyRange::new("m", "")), right);
+        assert_eq!(rows(&*engine, RIGHT, &KeyRange::new("m", "").into()), right);
         // Again does nothing, and a restart finds the same.
         let written = engine.written_seq();
         assert_eq!(shards.install(&staged).unwrap(), meta);
@@ -309,7 +311,8 @@ fn a_removal_goes_on_after_a_crash_and_a_snapshot_brings_the_shard_back() {
             let mem = MemEngine::new();
             older(&w, &mem, &SplitMix64::new(seed));
             let open = || -> Arc<dyn Engine> { Arc::new(mem.clone()) };
-            let (before, right) = (rows(&mem, LEFT, &keys), rows(&mem, RIGHT, &KeyRange::new("m", "")));
+            let (before, right) =
+                (rows(&mem, LEFT, &keys.clone().into()), rows(&mem, RIGHT, &KeyRange::new("m", "").into()));
             let was_here = open_shards(open()).get(LEFT).is_some();
             let shards = open_shards(Fragile::new(open(), crash_after, seed + crash_after));
             let removed = shards.remove(LEFT);
@@ -319,15 +322,19 @@ fn a_removal_goes_on_after_a_crash_and_a_snapshot_brings_the_shard_back() {
             let shards = open_shards(open());
             if shards.removed().is_empty() {
                 assert!(removed.is_err(), "it was flushed");
-                assert_eq!((shards.get(LEFT).is_some(), rows(&mem, LEFT, &keys)), (was_here, before));
+                assert_eq!(
+                    (shards.get(LEFT).is_some(), rows(&mem, LEFT, &keys.clone().into())),
+                    (was_here, before)
+                );
             } else {
                 half += usize::from(!shards.interrupted().is_empty());
                 shards.finish_removals().unwrap();
                 assert!(shards.get(LEFT).is_none() && shards.interrupted().is_empty());
-                let left = rows(&mem, LEFT, &keys).into_iter().filter(|(key, _)| key[0] != b'a');
+                let left =
+                    rows(&mem, LEFT, &keys.clone().into()).into_iter().filter(|(key, _)| key[0] != b'a');
                 assert_eq!(left.count(), 0, "nothing but the mark");
             }
-            assert_eq!(rows(&mem, RIGHT, &KeyRange::new("m", "")), right);
+            assert_eq!(rows(&mem, RIGHT, &KeyRange::new("m", "").into()), right);
             shards.install(&staged).unwrap();
             assert!(shards.removed().is_empty());
             same(&w, LEFT, &shards, &mem);
@@ -363,7 +370,7 @@ fn a_crash_at_any_point_starts_over() {
             };
             let engine = open();
             older(&w, &*engine, &SplitMix64::new(seed));
-            let before = rows(&*engine, LEFT, &KeyRange::new("", "m"));
+            let before = rows(&*engine, LEFT, &KeyRange::new("", "m").into());
             let was_here = open_shards(engine.clone()).get(LEFT).is_some();
             let fragile = Fragile::new(engine, crash_after, draw.next_u64());
             let shards = open_shards(fragile.clone());
@@ -383,7 +390,7 @@ fn a_crash_at_any_point_starts_over() {
                     same(&w, LEFT, &shards, &*engine)
                 }
                 (Err(_), Some(_)) => {
-                    assert!(was_here && rows(&*engine, LEFT, &KeyRange::new("", "m")) == before)
+                    assert!(was_here && rows(&*engine, LEFT, &KeyRange::new("", "m").into()) == before)
                 }
                 (Err(_), None) => {
                     assert!(!was_here || shards.interrupted() == [LEFT]);
@@ -422,11 +429,11 @@ fn sn1_keys_of_another_shard_are_not_touched() {
     assert!(matches!(f.shards.install(&right), Err(SnapshotError::Refused(_))), "the left one has not split");
     assert!(everything(&f.engine) == before && f.shards.interrupted().is_empty());
     // The left one's snapshot makes room; what it no longer holds is cleared.
-    assert_eq!(f.shards.install(&left).unwrap().range, KeyRange::new("", "e"));
+    assert_eq!(f.shards.install(&left).unwrap().ranges, KeyRange::new("", "e").into());
     same(&w, LEFT, &f.shards, &f.engine);
-    assert!(rows(&f.engine, ShardId(3), &KeyRange::new("e", "m")).is_empty());
+    assert!(rows(&f.engine, ShardId(3), &KeyRange::new("e", "m").into()).is_empty());
     assert!(f.shards.of_key(b"f").is_none());
-    assert_eq!(f.shards.install(&right).unwrap().range, KeyRange::new("e", "m"));
+    assert_eq!(f.shards.install(&right).unwrap().ranges, KeyRange::new("e", "m").into());
     same(&w, ShardId(3), &f.shards, &f.engine);
     same(&w, LEFT, &f.shards, &f.engine);
 }
@@ -620,8 +627,10 @@ fn rows_that_do_not_belong_to_the_shard_are_refused() {
     w.put(1, "a", "x");
     let (meta, chunks) = chunks(w.shards.snapshot(LEFT).unwrap(), 1 << 20);
     assert_eq!(chunks.len(), 1);
-    let state: Vec<(Bytes, Bytes)> =
-        rows(&w.engine, LEFT, &KeyRange::new("", "m")).into_iter().filter(|(k, _)| k[0] == b'a').collect();
+    let state: Vec<(Bytes, Bytes)> = rows(&w.engine, LEFT, &KeyRange::new("", "m").into())
+        .into_iter()
+        .filter(|(k, _)| k[0] == b'a')
+        .collect();
     let (applied, shard) = (state[0].clone(), state[1].clone());
     let with = |rows: &[(Key, &[u8])]| {
         let mut out = Vec::new();

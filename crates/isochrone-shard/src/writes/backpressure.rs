@@ -26,7 +26,9 @@ impl Shard {
     /// another shard.
     fn may_wait(&self) -> bool {
         let repl = &self.lock().repl;
-        !repl.range.contains(&keyspace::NODE) && repl.merge.is_none() && !bank::has("bulk-ignores-compaction")
+        !repl.ranges.contains(&keyspace::NODE)
+            && repl.merge.is_none()
+            && !bank::has("bulk-ignores-compaction")
     }
 }
 

@@ -23,7 +23,7 @@ use crate::config::us;
 use crate::reads::read::storage;
 use crate::reads::tscache::key_hash;
 use crate::replica::body;
-use crate::replica::command::{BodySize, Command, LoggedPiece, find_key};
+use crate::replica::command::{BodySize, Command, LoggedPiece, Validated, find_key};
 use crate::replica::record::RecordKey;
 use crate::shard::{INFLIGHT_MAX, Inner, Proposal, Shard};
 use crate::waiting::{Blocked, piece_hash};
@@ -172,7 +172,7 @@ impl Shard {
             let mut g = self.lock();
             let g = &mut *g;
             let Some(term) = self.served(g)? else { return Ok(Evaluated::Blocked(self.wait_serving(g))) };
-            if !g.repl.range.contains(find) {
+            if !g.repl.ranges.contains(find) {
                 return Err(self.not_here(find));
             }
             // R11.1
@@ -202,10 +202,16 @@ impl Shard {
                 return Err(Error::NotServed(format!("{INFLIGHT_MAX} proposals are in flight")));
             }
             // R11.3
-            let inside = piece.writes.iter().all(|w| g.repl.range.contains(&w.key))
-                && piece.validate.iter().all(|v| g.repl.range.contains_range(&v.range));
-            if !inside {
+            let inside = piece.writes.iter().all(|w| g.repl.ranges.contains(&w.key))
+                && piece.validate.iter().all(|v| g.repl.ranges.contains_range(&v.range));
+            // Only the ends of a staged piece may be in memory, so no other shard's keys may lie between
+            // them.
+            let is_in_one_range = g.repl.ranges.len() == 1 || logged.lies_in(&g.repl.ranges);
+            if !inside || (piece.mode == Mode::Staged && !is_in_one_range) {
                 return Ok(self.refuse_with(g, piece, Prepared::OutOfRange));
+            }
+            if !is_in_one_range {
+                logged.validated = Validated::within(piece, &g.repl.ranges);
             }
             g.meter.count(find, piece.writes.last().map(|w| w.key.as_slice()));
             // R11.4
@@ -404,7 +410,7 @@ impl Shard {
         if self.served(g)?.is_none() {
             return Ok(Err(self.wait_serving(g)));
         }
-        if !g.repl.range.contains(&id.key) {
+        if !g.repl.ranges.contains(&id.key) {
             return Err(self.not_here(&id.key));
         }
         if g.inflight.len() >= INFLIGHT_MAX {

@@ -167,7 +167,7 @@ impl LocalShards {
             let keys = {
                 let g = shard.lock();
                 let is_ready =
-                    |key: &&Key| g.repl.range.contains(key) && g.awaited_by_lock(key, mode).is_none();
+                    |key: &&Key| g.repl.ranges.contains(key) && g.awaited_by_lock(key, mode).is_none();
                 &keys[..keys.iter().take_while(is_ready).count()]
             };
             let granted = match escalate {

@@ -30,7 +30,7 @@ impl Shard {
     pub(crate) fn hears_of(&self, g: &Inner, id: &PieceId) -> bool {
         self.engine.version().has(version::PIGGYBACKING)
             && matches!(self.served(g), Ok(Some(_)))
-            && g.repl.range.contains(&id.key)
+            && g.repl.ranges.contains(&id.key)
     }
 
     /// R34, and R37 for all pieces of a staged transaction. True: a follow-up can resolve the piece at `c`.

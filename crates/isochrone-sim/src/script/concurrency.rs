@@ -230,7 +230,7 @@ fn until_shard(stage: &mut Stage, what: &str, holds: fn(ShardMeta) -> bool) -> R
 pub fn locks_across_a_merge<const VERSION: u32>(seed: u64) -> Result<(), String> {
     locks_outlast(open_at(VERSION, seed, &[Fault::Merge])?, |stage| {
         stage.play(NODES[0], "a boundary is given up", |node| async move { unsplit(&node, 4).await })?;
-        until_shard(stage, "the shards merge", |shard| shard.range.start < account_key(4))
+        until_shard(stage, "the shards merge", |shard| *shard.ranges.start() < *account_key(4))
     })
 }
 

@@ -62,5 +62,5 @@ async fn write(node: Arc<Node>, seed: u64, client: u64, width: u64) -> Result<()
 /// The sum of the applied indexes of the ten shards.
 fn applied(stage: &Stage) -> u64 {
     let shards = stage.node(NodeId(1)).expect("it is up").local.shards().list();
-    shards.iter().filter(|meta| meta.range.start >= key(0, 0)).map(|meta| meta.applied).sum()
+    shards.iter().filter(|meta| *meta.ranges.start() >= *key(0, 0)).map(|meta| meta.applied).sum()
 }

@@ -411,7 +411,7 @@ fn commit_under(stage: &mut Stage, rule: Rule) -> Result<Timestamp, String> {
 fn require_prepared(stage: &Stage, expected: &[Piece]) -> Result<(), String> {
     let is_prepared = |piece: &Piece| {
         let shards = stage.node(piece.leader()).expect("it is up").local.shards().states_light();
-        shards.iter().any(|shard| shard.range.contains(&piece.row()) && shard.prepared > 0)
+        shards.iter().any(|shard| shard.ranges.contains(&piece.row()) && shard.prepared > 0)
     };
     let found: Vec<Piece> = PIECES.into_iter().filter(is_prepared).collect();
     if found != expected {

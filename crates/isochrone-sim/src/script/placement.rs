@@ -81,7 +81,7 @@ impl Stage {
             && checks::level(&self.nodes())
     }
 
-    fn survey(&mut self) -> Result<Survey, String> {
+    pub(super) fn survey(&mut self) -> Result<Survey, String> {
         self.insist(FIRST, |node| async move { node.cluster.survey().await })
     }
 
@@ -295,8 +295,11 @@ pub fn continents(seed: u64) -> Result<Continents, String> {
         Stage::open_with(Options { nodes: 6, regions: true, ..Options::quiet(seed) }, false, &[0; 6])?;
     stage.set("lease_preferences", "[[+region=0]]")?;
     let survey = stage.balanced()?;
-    let shard =
-        survey.shards.iter().find(|s| s.at.range.contains(&account_key(0))).ok_or("a key without a shard")?;
+    let shard = survey
+        .shards
+        .iter()
+        .find(|s| s.at.ranges.contains(&account_key(0)))
+        .ok_or("a key without a shard")?;
     let replica_in = |r| {
         shard.at.members.voters.iter().copied().find(|n| region(*n) == r).ok_or("a region without a replica")
     };

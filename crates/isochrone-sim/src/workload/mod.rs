@@ -17,7 +17,7 @@ mod log;
 mod outbox;
 mod register;
 pub(crate) mod sequence;
-mod split;
+pub(crate) mod split;
 pub(crate) mod sql;
 pub(crate) mod topics;
 mod transfers;

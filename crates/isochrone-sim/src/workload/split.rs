@@ -6,6 +6,7 @@ use std::time::Duration;
 use isochrone_base::{Key, Timestamp, keyspace};
 use isochrone_env::SplitMix64;
 use isochrone_kv::{Error, KvStore};
+use isochrone_node::Node;
 use isochrone_storage::mvcc;
 
 use super::{Gateway, goes_on, gone, rest};
@@ -42,15 +43,17 @@ pub(super) async fn splitter(world: Arc<World>, node: Arc<Gateway>, life: u64) -
 }
 
 /// Where a shard of users' tables may be split, as this node's rows say.
-fn some_key(node: &Gateway, random: &SplitMix64) -> Result<Option<Key>, Found> {
+pub(crate) fn some_key(node: &Node, random: &SplitMix64) -> Result<Option<Key>, Found> {
     let first = keyspace::first_user_key();
     let mut metas = node.local.shards().list();
-    metas.retain(|m| m.range.start >= first);
+    metas.retain(|m| *m.ranges.start() >= *first);
     let (pick, row) = (random.below(metas.len().max(1) as u64) as usize, random.below(ROWS_MAX) as usize);
     let between = random.below(4) == 0;
     let Some(meta) = metas.get(pick) else { return Ok(None) };
     let snapshot = node.engine.snapshot();
-    let found = mvcc::scan_at(&snapshot, &meta.range, Timestamp::MAX, false).nth(row).transpose();
+    let mut rows =
+        meta.ranges.iter().flat_map(|range| mvcc::scan_at(&snapshot, range, Timestamp::MAX, false));
+    let found = rows.nth(row).transpose();
     let Some(found) = found.map_err(|e| e.to_string())? else { return Ok(None) };
     if let Some(partition) = keyspace::partition_of(&found.key) {
         return Ok(Some(partition.to_vec()));

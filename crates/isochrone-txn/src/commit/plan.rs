@@ -3,7 +3,7 @@
 //! Without a commit notice (R34), the anchor's rows are free one round before the others (R16, R17). So it is
 //! the piece with a contended row, or else the first.
 
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, bank};
+use isochrone_base::{Bytes, Key, RangeSet, Timestamp, TxnId, bank};
 use isochrone_shard::api::{Mode, Piece, PieceRef, ReadSpan, Write};
 
 use super::{PIECE_BYTES_MAX, first_key};
@@ -33,21 +33,17 @@ pub(super) fn plan(
     let mode = if at_max { Mode::AtMax } else { Mode::AtCandidate };
     let deadline_us = u64::try_from(coordinator.config.deadline.as_micros()).unwrap_or(u64::MAX);
     let mut pieces: Vec<Piece> = Vec::new();
-    let mut shard: Option<KeyRange> = None;
-    let mut bytes = 0;
+    // The shard, number and bytes of each piece. The last one of a shard takes further writes.
+    let mut open: Vec<(RangeSet, usize, usize)> = Vec::new();
     for write in writes {
         let more = write.key.len() + write.value.as_ref().map_or(0, Bytes::len) + WRITE_BYTES;
-        let same_shard = shard.as_ref().is_some_and(|s| s.contains(&write.key));
-        if !same_shard {
-            shard = Some(coordinator.client.route_key(&write.key));
-        }
-        match pieces.last_mut() {
-            Some(piece) if same_shard && bytes + more <= PIECE_BYTES_MAX => {
-                bytes += more;
-                piece.writes.push(write);
+        match open.iter_mut().rfind(|(shard, ..)| shard.contains(&write.key)) {
+            Some((_, piece, bytes)) if *bytes + more <= PIECE_BYTES_MAX => {
+                *bytes += more;
+                pieces[*piece].writes.push(write);
             }
             _ => {
-                bytes = more;
+                open.push((coordinator.client.shard_ranges(&write.key), pieces.len(), more));
                 pieces.push(Piece {
                     txn,
                     piece: pieces.len() as u32,
@@ -64,6 +60,13 @@ pub(super) fn plan(
             }
         }
     }
+    let mut elsewhere = Vec::new();
+    for span in coordinator.by_shard(validate).into_iter().flat_map(|(_, spans)| spans) {
+        match open.iter().find(|(shard, ..)| shard.contains_range(&span.range)) {
+            Some((_, piece, _)) => pieces[*piece].validate.push(span),
+            None => elsewhere.push(span),
+        }
+    }
     if let Some(key) = contended
         && let Some(at) = pieces.iter().position(|p| p.writes.binary_search_by(|w| w.key.cmp(key)).is_ok())
     {
@@ -72,13 +75,7 @@ pub(super) fn plan(
     }
     let refs: Vec<PieceRef> =
         pieces.iter().map(|p| PieceRef { piece: p.piece, key: first_key(p).clone() }).collect();
-    let mut elsewhere = Vec::new();
-    for (shard, spans) in coordinator.by_shard(validate) {
-        match pieces.iter_mut().find(|p| shard.contains(first_key(p))) {
-            Some(piece) => piece.validate.extend(spans),
-            None => elsewhere.extend(spans),
-        }
-    }
+
     for piece in &mut pieces {
         piece.pieces.clone_from(&refs);
         piece.validated_elsewhere = !elsewhere.is_empty();

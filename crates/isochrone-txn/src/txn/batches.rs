@@ -174,9 +174,11 @@ fn by_shard(client: &dyn ShardClient, all: Lookups) -> Vec<Lookups> {
     ranges.dedup();
     let (bytes_each, mut parts) = (bytes_max / (keys.len() + ranges.len()), Vec::new());
     while let Some(last) = keys.last().max(ranges.last().map(|range| &range.start)) {
-        let start = client.route_key(last).start.min(last.clone());
-        let keys = keys.split_off(keys.partition_point(|key| *key < start));
-        let ranges = ranges.split_off(ranges.partition_point(|range| range.start < start));
+        let shard = client.shard_ranges(last);
+        let from = keys.partition_point(|key| **key < *shard.start());
+        let keys = Vec::from_iter(keys.extract_if(from.., |key| shard.contains(key)));
+        let from = ranges.partition_point(|range| *range.start < *shard.start());
+        let ranges = Vec::from_iter(ranges.extract_if(from.., |range| shard.contains(&range.start)));
         parts.push(Lookups { bytes_max: bytes_each * (keys.len() + ranges.len()), keys, ranges, options });
     }
     parts.reverse();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, PieceNo, Timestamp, TxnId};
+use isochrone_base::{Key, KeyRange, PieceNo, RangeSet, Timestamp, TxnId};
 use isochrone_clock::Hlc;
 use isochrone_env::fake::TokioClock;
 use isochrone_env::os::TokioTimer;
@@ -660,8 +660,8 @@ impl ShardClient for Net {
         self.world.state().route(range)
     }
 
-    fn route_key(&self, key: &[u8]) -> KeyRange {
-        self.world.state().shard_of(key)
+    fn shard_ranges(&self, key: &[u8]) -> RangeSet {
+        self.world.state().shard_of(key).into()
     }
 }
 

@@ -185,7 +185,7 @@ impl Cluster {
         let Ok(groups) = self.groups.status().await else { return false };
         let is_here =
             |shard| groups.get(shard).is_some_and(|g| g.votes && !g.recovering && !g.members.is_empty());
-        let is_refilled = leave_no_gap(all.values().map(|r| &r.range))
+        let is_refilled = leave_no_gap(all.values().flat_map(|r| &r.ranges))
             && all.iter().all(|(shard, r)| is_here(shard) || !r.members.contains(self.identity.node));
         self.healing.refilling.store(!is_refilled, Ordering::Release);
         is_refilled

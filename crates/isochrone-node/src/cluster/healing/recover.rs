@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::{NodeId, ShardId, bank, version};
+use isochrone_base::{KeyRange, NodeId, RangeSet, ShardId, bank, version};
 use isochrone_consensus::LogEnd;
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
@@ -72,7 +72,9 @@ impl Cluster {
                 }
             }
         }
-        let shards = current(best.into_values().collect(), |(_, (shard, _))| (&shard.range, shard.epoch));
+        let shards = current(best.into_values().collect(), |(_, (shard, _))| {
+            (&shard.ranges, &shard.founding_key, shard.epoch)
+        });
         let mut voters = shards.iter().flat_map(|(_, (shard, _))| shard.members.voting());
         if let Some(node) = voters.find(|n| !lost.contains(n) && !live.contains(n)) {
             return Err(Error::NoSuch(format!("node {node} does not answer: start it, or name it as lost")));
@@ -80,11 +82,9 @@ impl Cluster {
         let is_lost = |side: &[NodeId]| {
             !side.is_empty() && 2 * side.iter().filter(|n| lost.contains(n)).count() >= side.len()
         };
-        let (mut lines, mut forced, mut next) = (Vec::new(), 0, Some(Vec::new()));
-        let gap = |from: Vec<u8>| format!("keys from {from:02x?}: no replica is left; they stay unavailable");
+        let (mut lines, mut forced) = (Vec::new(), 0);
+        let held = RangeSet::from_iter(shards.iter().flat_map(|(_, (shard, _))| &shard.ranges).cloned());
         for (node, (shard, ((_, index), complete_us))) in shards {
-            lines.extend(next.filter(|key| *key < shard.range.start).map(gap));
-            next = Some(shard.range.end).filter(|end| !end.is_empty());
             if is_lost(&shard.members.voters) || is_lost(&shard.members.outgoing) {
                 lines.push(format!(
                     "shard {}: goes on from entry {index} on node {node}; commits after {} (seconds since 1970) may be gone",
@@ -100,7 +100,9 @@ impl Cluster {
                 }
             }
         }
-        lines.extend(next.map(gap));
+        for gap in &RangeSet::from(KeyRange::all()).without(&held) {
+            lines.push(format!("keys from {:02x?}: no replica is left; they stay unavailable", gap.start));
+        }
         if forced > 0 {
             // The ends of their logs may hold splits.
             let subject = if forced == 1 { "1 shard is".into() } else { format!("{forced} shards are") };

@@ -50,7 +50,7 @@ impl Cluster {
 
     /// One row for each voter.
     pub(in crate::cluster) async fn compare(&self, shard: &Descriptor) -> Vec<Compared> {
-        let (key, voters) = (&shard.range.start, &shard.members.voters);
+        let (key, voters) = (&shard.founding_key, &shard.members.voters);
         let mut found: Vec<_> = voters
             .iter()
             .map(|node| Compared { shard: shard.shard, node: *node, checksum: None, agrees: None })

@@ -1,7 +1,7 @@
 //! Locks and waits, as nodes send them to each other for `pg_locks`, deadlocks and changes of leader.
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
-use isochrone_base::{Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
+use isochrone_base::{Key, KeyRange, NodeId, RangeSet, ShardId, Timestamp, TxnId};
 use isochrone_kv::{LockMode, LockRow};
 use isochrone_shard::locks::{MovedLock, Owner};
 use isochrone_shard::wire::take_lock_mode;
@@ -140,17 +140,8 @@ pub struct Reclaim {
 
 impl Reclaim {
     /// The request for the first page. The ranges may be empty, overlap, and come in any order.
-    pub fn new(mut ranges: Vec<KeyRange>, began: Timestamp) -> Reclaim {
-        ranges.retain(|range| !range.is_empty());
-        ranges.sort();
-        ranges.dedup_by(|next, kept| {
-            let joins = kept.end.is_empty() || next.start <= kept.end;
-            if joins && !kept.contains_range(next) {
-                kept.end = std::mem::take(&mut next.end);
-            }
-            joins
-        });
-        Reclaim { ranges, began, resume: None }
+    pub fn new(ranges: Vec<KeyRange>, began: Timestamp) -> Reclaim {
+        Reclaim { ranges: RangeSet::from(ranges).iter().cloned().collect(), began, resume: None }
     }
 }
 

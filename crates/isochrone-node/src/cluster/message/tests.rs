@@ -77,7 +77,8 @@ fn messages_come_back() {
     });
     there_and_back(ReplicaStatus {
         shard: ShardId(3),
-        range: KeyRange::new(b"a".to_vec(), Key::new()),
+        ranges: vec![KeyRange::new("a", "c"), KeyRange::new("m", "")].into(),
+        founding_key: b"m".to_vec(),
         epoch: 2,
         members: Members { learners: vec![NodeId(3)], ..vec![NodeId(1), NodeId(2)].into() },
         leader: Some(NodeId(2)),
@@ -85,7 +86,7 @@ fn messages_come_back() {
         first_index: 11,
         last_index: 200,
         applied: 199,
-        bytes: 12_345,
+        bytes: vec![12_345, 7],
     });
     there_and_back(vec![TxnInfo {
         txn: TxnId(5),

@@ -43,7 +43,7 @@ impl Cluster {
         let mut held = shards.states_light();
         held.retain(|s| groups.contains_key(&s.shard));
         if !groups.values().all(|g| g.leading && !g.changing && g.members.is_only(me))
-            || !leave_no_gap(held.iter().map(|s| &s.range))
+            || !leave_no_gap(held.iter().flat_map(|s| &s.ranges))
         {
             return Ok(());
         }

@@ -7,13 +7,13 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join_all, join4};
 use isochrone_base::{Members, NodeId};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey, plan};
-use isochrone_shard::Admin;
-use isochrone_shard::lifecycle::merge::{MergeId, MergeStep};
 
+use super::reshape::count_split;
+use super::traffic::{Gathered, PERIOD};
 use crate::cluster::Cluster;
 use crate::cluster::background::{SECOND, tried};
 use crate::cluster::calls::Call;
@@ -52,7 +52,7 @@ fn emptied(survey: &Survey) -> Vec<NodeId> {
 
 impl Cluster {
     pub(in crate::cluster) async fn control(&self) {
-        let (mut memory, mut seconds) = (Memory::default(), 1);
+        let (mut memory, mut traffic, mut seconds) = (Memory::default(), None, 1);
         loop {
             let world = || (self.fit_others(), self.placing.known());
             let before = world();
@@ -62,24 +62,36 @@ impl Cluster {
                 seconds -= 1;
             }
             if self.local.shards().get(META_SHARD).is_some_and(|s| s.leads()) {
-                seconds = tried("placement", self.control_once(&mut memory).await).unwrap_or(1);
+                seconds = tried("placement", self.control_once(&mut memory, &mut traffic).await).unwrap_or(1);
             } else {
-                (memory, seconds) = (Memory::default(), 1);
+                (memory, traffic, seconds) = (Memory::default(), None, 1);
             }
         }
     }
 
     /// Answers in how many seconds the next round is due.
-    async fn control_once(&self, memory: &mut Memory) -> Result<usize, Error> {
+    async fn control_once(
+        &self,
+        memory: &mut Memory,
+        traffic: &mut Option<Gathered>,
+    ) -> Result<usize, Error> {
         if !self.places() {
             self.follow_common_target().await?;
         }
+        let regroups = self.placing.known().is_some_and(|policy| policy.regroup_load > 0);
+        traffic.take_if(|old| self.env.clock.monotonic_ns() >= old.at_ns + PERIOD.as_nanos() as u64);
+        if regroups && traffic.is_none() {
+            *traffic = Some(self.gather_traffic().await);
+        }
         let mut survey = self.survey().await?;
+        traffic.iter().for_each(|traffic| traffic.add_to(&mut survey));
         let read = survey.targets.clone();
         drop_ended_targets(&mut survey);
         memory.steady(&mut survey);
         let planned = crate::blocking(move || (plan(&survey), survey)).await;
-        let (Plan { moves, merges, transfers }, mut survey) = planned.map_err(Error::Internal)?;
+        let (plan, mut survey) = planned.map_err(Error::Internal)?;
+        memory.note(&plan, survey.now);
+        let Plan { moves, merges, splits, transfers } = plan;
         for (shard, target) in moves {
             tracing::info!(%shard, voters = ?target.voters, why = target.reason.words(), "a shard moves");
             metrics::counter!("isochrone_placement_moves_total").increment(1);
@@ -108,18 +120,19 @@ impl Cluster {
                 Some(self.step_towards(&shard.at, survey.targets.get(id).map(|w| &w.voters).or(nearest)?))
             })
             .collect();
-        let merges = merges.into_iter().map(|(left, right)| async move {
-            let id = MergeId { left: (left.shard, left.epoch), right: (right.shard, right.epoch) };
-            self.administer(&left.range.start, Admin::Merge(MergeStep::Begin, id)).await
+        let merges = merges.iter().map(|merge| self.begin_merge(merge));
+        let splits = splits.into_iter().map(|(shard, keys, why)| async move {
+            self.split_off(&shard, keys).await.map(|()| count_split(shard.shard, why.name()))
         });
         let transfers = transfers.into_iter().map(|(shard, from, to)| {
             tracing::info!(%shard, %from, %to, "a leadership moves");
             self.move_leader(shard, from, to)
         });
-        let (steps, merges, transfers) = join3(join_all(steps), join_all(merges), join_all(transfers)).await;
+        let (steps, merges, splits, transfers) =
+            join4(join_all(steps), join_all(merges), join_all(splits), join_all(transfers)).await;
         let is_busy = steps.iter().any(Result::is_ok);
-        let done = steps.len() + merges.len() + transfers.len();
-        for result in steps.into_iter().chain(merges).chain(transfers) {
+        let done = steps.len() + merges.len() + splits.len() + transfers.len();
+        for result in steps.into_iter().chain(merges).chain(splits).chain(transfers) {
             tried("a step of placement", result);
         }
         let waits =

@@ -2,6 +2,7 @@
 //!
 //!     mod         settings and target replicas in the meta range
 //!     survey      asking all nodes what is
+//!     traffic     samples of transactions, and processor time
 //!     status      the same for operators, also without a majority
 //!     controller  where the meta range is led: plans, and carries the plan out
 //!     reshape     where a shard is led: splits, and the steps of merges
@@ -20,6 +21,7 @@ mod operator;
 mod reshape;
 mod status;
 mod survey;
+pub(super) mod traffic;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use isochrone_base::sync::{read, write};
 use isochrone_base::{Key, ShardId, Term, Timestamp, keyspace, version};
+use isochrone_env::processor::Reading;
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_placement::{Locality, Policy, Settings, Target, TargetReplicas};
 use isochrone_txn::retry::retry;
@@ -53,6 +56,8 @@ pub(crate) struct Placing {
     volatile: bool,
     /// Count where nothing is set.
     defaults: Settings,
+    read_processor: Option<fn() -> Option<Reading>>,
+    recent: Mutex<traffic::Recent>,
     /// The node has begun to serve.
     is_on: AtomicBool,
     /// While the cluster has no other node, nobody else writes it: an idle node does not read it again.
@@ -66,8 +71,13 @@ pub(crate) struct Placing {
 }
 
 impl Placing {
-    pub(crate) fn new(locality: Locality, volatile: bool, defaults: Settings) -> Placing {
-        Placing { locality, volatile, defaults, ..Placing::default() }
+    pub(crate) fn new(
+        locality: Locality,
+        volatile: bool,
+        defaults: Settings,
+        read_processor: Option<fn() -> Option<Reading>>,
+    ) -> Placing {
+        Placing { locality, volatile, defaults, read_processor, ..Placing::default() }
     }
 
     /// The policy as it was read last, at most seconds ago while the meta range can be reached.

@@ -1,12 +1,13 @@
 //! Placement requests from SQL and `isochrone node`. They store the desired state, and the controller reaches
 //! it even if the caller stops waiting.
 
-use isochrone_base::{KeyRange, NodeId, ShardId};
+use isochrone_base::{KeyRange, NodeId, ShardId, version};
 use isochrone_kv::placement::{Compared, Placement};
 use isochrone_kv::{Error, ScanOptions};
 use isochrone_net::BoxFuture;
 use isochrone_placement::{
     Health, Intent, Reason, Settings, Status, Survey, Target, TargetReplicas, Unavailable, explain,
+    explain_traffic,
 };
 use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
@@ -24,7 +25,7 @@ fn no_such(node: NodeId) -> String {
 fn check_enough(survey: &Survey, settings: &Settings, leaves: NodeId) -> Result<(), String> {
     let needed = survey
         .held_by(leaves)
-        .map(|s| s.at.members.voters.len().min(survey.policy.zone(&s.at.range.start).replicas));
+        .map(|s| s.at.members.voters.len().min(survey.policy.zone(s.at.ranges.start()).replicas));
     let left = survey
         .nodes
         .iter()
@@ -162,7 +163,8 @@ impl Cluster {
 
     /// `isochrone placement explain`.
     pub(in crate::cluster) async fn explain(&self, shard: ShardId) -> Result<Vec<String>, Error> {
-        let status = self.status().await;
+        let (mut status, traffic) = futures_util::future::join(self.status(), self.gather_traffic()).await;
+        traffic.add_to(&mut status.survey);
         let survey = &status.survey;
         let found = survey.shards.iter().zip(explain(survey)).find(|(s, _)| s.at.shard == shard);
         let Some((found, state)) = found else {
@@ -171,7 +173,7 @@ impl Cluster {
             let missing = || Error::NoSuch(format!("shard {shard} does not exist, or has no leader"));
             return Ok(vec![format!("shard {shard}: {}", status.explain(keys.ok_or_else(missing)?))]);
         };
-        let zone = survey.policy.zone(&found.at.range.start);
+        let zone = survey.policy.zone(found.at.ranges.start());
         let bytes = found.bytes.map_or("an unknown number".into(), |bytes| bytes.to_string());
         let mut lines = vec![
             format!("shard {shard}: {state}"),
@@ -179,18 +181,30 @@ impl Cluster {
                 "it has {} of {} replicas, {bytes} of at most {} bytes, {} requests a second",
                 found.at.members.voters.len(),
                 zone.replicas,
-                zone.splits_above(self.live().len()),
+                self.bytes_max(&survey.policy, &found.at.ranges, found.is_grouped),
                 found.load
             ),
         ];
-        for (id, node) in &survey.nodes {
-            let role = found.at.role_of(*id).unwrap_or("no replica");
+        if found.is_grouped {
             lines.push(format!(
-                "node {id}: {role}; {}, holds {} replicas {}",
-                node.state(),
-                survey.held_by(*id).count(),
-                node.locality
+                "its keys are grouped by the transactions that use them; ranges: {}",
+                found.at.ranges.len()
             ));
+        }
+        lines.extend(explain_traffic(survey, shard));
+        for (id, node) in &survey.nodes {
+            let cores = |share: u32| f64::from(share) / 1_000.0;
+            let time = node.processor.map_or(String::new(), |p| {
+                format!(
+                    "; it uses {:.2} of {:.2} cores, and has {:.2} left",
+                    cores(p.used),
+                    cores(p.limit),
+                    cores(p.spare)
+                )
+            });
+            let role = found.at.role_of(*id).unwrap_or("no replica");
+            let held = format!("holds {} replicas {}", survey.held_by(*id).count(), node.locality);
+            lines.push(format!("node {id}: {role}; {}, {}{time}", node.state(), held.trim_end()));
         }
         Ok(lines)
     }
@@ -224,10 +238,13 @@ impl Placement for Cluster {
         values: &'a [(String, Option<String>)],
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let is_new =
-                values.iter().any(|(name, _)| name.starts_with("etcd_") || name.starts_with("kafka_"));
-            if is_new && !self.version().has(isochrone_base::version::SEQUENCES) {
-                return Err(Error::Unavailable(isochrone_base::version::refusal_with_hint("this setting")));
+            let since = |name: &str| match name {
+                "regroup_load" | "group_max_bytes" => version::RANGE_SETS,
+                _ if name.starts_with("etcd_") || name.starts_with("kafka_") => version::SEQUENCES,
+                _ => version::OLDEST,
+            };
+            if !values.iter().all(|(name, _)| self.version().has(since(name))) {
+                return Err(Error::Unavailable(version::refusal_with_hint("this setting")));
             }
             let set = |stored: &mut super::Stored| {
                 values

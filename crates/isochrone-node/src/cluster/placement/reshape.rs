@@ -6,15 +6,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Key, ShardId, bank, keyspace};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use isochrone_base::{Key, RangeSet, ShardId, bank, keyspace, version};
 use isochrone_kv::{Error, KvStore, Lock};
-use isochrone_placement::{Locality, Policy};
+use isochrone_net::BoxFuture;
+use isochrone_placement::{Descriptor, Locality, Merge, Policy};
 use isochrone_shard::api::Error as ShardError;
 use isochrone_shard::lifecycle::merge::{MergeId, MergeStep};
-use isochrone_shard::{Admin, Shard, ShardMeta};
+use isochrone_shard::{Admin, Cut, Shard, ShardMeta};
 
 use crate::cluster::Cluster;
-use crate::cluster::background::{SECOND, on_disk, tried};
+use crate::cluster::background::{OFTEN, SECOND, on_disk, tried};
 use crate::cluster::calls::Call;
 use crate::services::error;
 
@@ -30,6 +33,14 @@ const SWEEP_ROUNDS: u64 = 60;
 const STAGED_MAX: usize = 256;
 /// Longest wait for a step of a merge. Well below what a request for the frozen shard is repeated for.
 const STEP_WAIT_MAX: Duration = Duration::from_millis(1_500);
+
+/// Longest wait for a split, and for the flushes before a merge. No request waits meanwhile.
+const WORK_WAIT_MAX: Duration = Duration::from_secs(10);
+
+pub(super) fn count_split(shard: ShardId, why: &'static str) {
+    tracing::info!(%shard, why, "a shard was split");
+    metrics::counter!("isochrone_placement_splits_total", "by" => why).increment(1);
+}
 
 /// What is kept between rounds.
 #[derive(Default)]
@@ -55,27 +66,43 @@ impl Cluster {
     /// merge would use it twice.
     pub(crate) async fn split_as_asked(&self, at: &[u8], right: ShardId) -> Result<(), Error> {
         match self.places() || right == ShardId(0) {
-            true => self.split_here(at, true).await,
+            true => self.split_here(Cut::Boundary(at.to_vec())).await,
             false => self.local.split(at, right).await.map(drop).map_err(error),
         }
     }
 
-    async fn split_here(&self, at: &[u8], sticky: bool) -> Result<(), Error> {
-        let shard = self.local.shards().of_key(at).filter(|s| s.leads());
-        let shard = shard.ok_or_else(|| Error::Unavailable("the shard is not led here".into()))?;
-        if shard.range().start == at {
-            return if sticky {
-                self.local.administer(at, Admin::Sticky(true)).await.map_err(error)
-            } else {
-                Ok(())
-            };
+    /// Parts some keys of a shard from the others, unless the shard has changed. It needs cluster version 4.
+    pub fn split_off<'a>(
+        &'a self,
+        shard: &'a Descriptor,
+        keys: RangeSet,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let leader = shard.leader.unwrap_or(self.identity.node);
+        Box::pin(async move { self.order(leader, &Call::SplitOff(keys, shard.epoch), STEP_WAIT_MAX).await })
+    }
+
+    pub(in crate::cluster) async fn split_off_here(&self, keys: RangeSet, epoch: u64) -> Result<(), Error> {
+        let shard = self.local.shards().of_key(keys.start());
+        if !self.version().has(version::RANGE_SETS) || shard.is_none_or(|shard| shard.meta().epoch != epoch) {
+            return Err(Error::Unavailable("the shard has changed".into()));
         }
-        if sticky {
-            self.local.pace_split(at).await.map_err(error)?;
+        self.split_here(Cut::Around(keys)).await
+    }
+
+    async fn split_here(&self, cut: Cut) -> Result<(), Error> {
+        let shard = self.local.shards().of_key(cut.key()).filter(|s| s.leads());
+        let shard = shard.ok_or_else(|| Error::Unavailable("the shard is not led here".into()))?.meta();
+        match &cut {
+            Cut::Boundary(at) if shard.ranges.start() == at || shard.boundaries.contains(at) => {
+                return self.local.administer(at, Admin::Sticky(true)).await.map_err(error);
+            }
+            Cut::Boundary(at) => self.local.pace_split(at).await.map_err(error)?,
+            Cut::At(at) if shard.ranges.start() == at => return Ok(()),
+            Cut::At(_) | Cut::Around(_) => {}
         }
         let (right, mut attempt) = (self.new_shard_id().await?, 0);
         loop {
-            match self.local.split_as(at, right, sticky).await {
+            match self.local.split_as(&cut, right).await {
                 Err(ShardError::Conflict(_)) if attempt < SPLIT_ATTEMPTS_MAX => {
                     self.store()?.coordinator().backoff().wait(attempt).await
                 }
@@ -110,13 +137,22 @@ impl Cluster {
                 else {
                     continue;
                 };
-                if tried("a split", self.within(10 * SECOND, self.split_here(&at, false)).await).is_some() {
-                    tracing::info!(shard = %shard.id(), why, "a shard was split");
-                    metrics::counter!("isochrone_placement_splits_total", "by" => why).increment(1);
+                if tried("a split", self.within(WORK_WAIT_MAX, self.split_here(Cut::At(at.clone()))).await)
+                    .is_some()
+                {
+                    count_split(shard.id(), why);
                     sizes.waiting.extend(shards.of_key(&at).map(|right| right.id()));
                 }
                 sizes.waiting.insert(shard.id());
             }
+        }
+    }
+
+    /// The size above which a shard with these keys is split.
+    pub(super) fn bytes_max(&self, policy: &Policy, keys: &RangeSet, is_grouped: bool) -> u64 {
+        match is_grouped && policy.regroup_load > 0 {
+            true => policy.group_bytes_max(keys.start()),
+            false => policy.zone(keys.start()).splits_above(self.live().len()),
         }
     }
 
@@ -127,22 +163,23 @@ impl Cluster {
         policy: &Policy,
         sizes: &mut Sizes,
     ) -> Result<Option<(Key, &'static str)>, Error> {
-        let (state, usage) = (shard.state_light(), shard.usage());
-        let may_split = state.range.start >= keyspace::first_user_key();
-        let boundaries: Vec<&Key> = policy.boundaries(&state.range).collect();
-        if let Some(at) = boundaries.get(boundaries.len() / 2) {
+        let (state, usage) = (shard.meta(), shard.usage());
+        let may_split = *state.ranges.start() >= *keyspace::first_user_key();
+        if let Some(at) = policy.zone_boundary(&state.ranges) {
             return Ok(Some((at.to_vec(), "zone")));
         }
         let is_hot = may_split && (1..usage.load).contains(&policy.split_load) && !self.local.is_alone();
-        if let Some(at) = usage.divides_load.filter(|at| is_hot && state.range.contains(at)) {
+        // The controller knows better where a grouped shard is divided.
+        let is_hot = is_hot && !(state.is_grouped && policy.regroup_load > 0);
+        if let Some(at) = usage.divides_load.filter(|at| is_hot && state.ranges.contains(at)) {
             if sizes.localities.is_empty() {
                 sizes.localities = self.reports().await.0.into_values().map(|node| node.locality).collect();
             }
-            if policy.zone(&state.range.start).spreads_leaders(&sizes.localities) {
+            if policy.zone(state.ranges.start()).spreads_leaders(&sizes.localities) {
                 return Ok(Some((at, "load")));
             }
         }
-        let max = policy.zone(&state.range.start).splits_above(self.live().len());
+        let max = self.bytes_max(policy, &state.ranges, state.is_grouped);
         let is_due = usage.measured.is_none_or(|bytes| match bytes > max {
             true => usage.written > bytes / 2 || (may_split && !sizes.stuck.contains(&state.shard)),
             false => usage.written > (bytes / 2).min(max - bytes).max(max / 16),
@@ -169,36 +206,76 @@ impl Cluster {
         done.inspect_err(|_| self.router.mark_stale(key))
     }
 
-    pub(in crate::cluster) async fn drive_merges(&self) {
-        let led = self.local.shards().active().into_iter().filter(|s| s.leads()).map(|s| s.meta());
-        let merging: Vec<_> = led.filter_map(|left| Some(self.drive_merge(left.merge?, left))).collect();
-        for done in futures_util::future::join_all(merging).await {
-            tried("a merge", done);
+    /// Logs the first step of a merge. Its left shard's leader takes the others.
+    pub fn begin_merge<'a>(
+        &'a self,
+        Merge { left, right, groups }: &'a Merge,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        let right_key = groups.then(|| right.founding_key.clone());
+        let id = MergeId { left: (left.shard, left.epoch), right: (right.shard, right.epoch), right_key };
+        Box::pin(self.administer(&left.founding_key, Admin::Merge(MergeStep::Begin, id)))
+    }
+
+    /// Takes the steps of the merges that are led here. A frozen shard waits for no other merge. Never ends.
+    pub(in crate::cluster) async fn drive_merges(self: Arc<Cluster>) {
+        let (mut busy, mut steps) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut pause = self.env.timer.tick(OFTEN);
+        loop {
+            tokio::select! {
+                biased;
+                Some((shard, done)) = steps.next() => {
+                    busy.remove(&shard);
+                    tried("a merge", done);
+                    continue;
+                }
+                () = &mut pause => pause = self.env.timer.tick(OFTEN),
+            }
+            for mut left in self.local.shards().active().into_iter().filter(|s| s.leads()).map(|s| s.meta()) {
+                let shard = left.shard;
+                if let Some(merge) = left.merge.take().filter(|_| busy.insert(shard)) {
+                    steps.push(self.drive_merge(merge, left).map(move |done| (shard, done)));
+                }
+            }
         }
     }
 
     async fn drive_merge(&self, (step, id): (MergeStep, MergeId), left: ShardMeta) -> Result<(), Error> {
-        let at_left = |step| self.administer(&left.range.start, Admin::Merge(step, id));
-        let at_right = |step| self.administer(&left.range.end, Admin::Merge(step, id));
+        let right_key = id.right_key.clone().unwrap_or_else(|| left.ranges.hull().end);
+        let at_left = |step| self.administer(&left.founding_key, Admin::Merge(step, id.clone()));
+        let at_right = |step| self.administer(&right_key, Admin::Merge(step, id.clone()));
+        let at_members = async |call: Call, wait_max| {
+            let answers = self.order_all::<()>(left.members.all(), &call, wait_max).await;
+            answers.into_iter().try_for_each(|(_, answer)| answer)
+        };
         match step {
             MergeStep::Begin => {
                 let committed = async {
+                    // A busy shard shall be frozen only while the last few writes are flushed. An earlier
+                    // leader may have frozen it already.
+                    if id.right_key.is_some() && self.local.shards().pinned_by(id.right.0).is_none() {
+                        if self.local.shards().get(id.right.0).is_none_or(|right| right.staged_pieces() > 0) {
+                            return Err(Error::Unavailable(
+                                "the other shard has moved, or has a large transaction".into(),
+                            ));
+                        }
+                        at_members(Call::Flush, WORK_WAIT_MAX).await?;
+                    }
                     at_right(MergeStep::Freeze).await?;
-                    let call = Call::Frozen(id.right.0, id.right.1);
-                    let answers = self.order_all::<()>(left.members.all(), &call, STEP_WAIT_MAX).await;
-                    answers.into_iter().try_for_each(|(_, answer)| answer)?;
-                    if let Some(leader) = self.router.leader(&left.range.end)
+                    at_members(Call::Frozen(id.right.0, id.right.1), STEP_WAIT_MAX).await?;
+                    if let Some(leader) = self.router.leader(&right_key)
                         && self.copies_locks_with(leader)
                     {
-                        let call = Call::SendLocks(left.range.end.clone());
+                        let call = Call::SendLocks(right_key.clone());
                         tried("fetching locks", self.order::<()>(leader, &call, STEP_WAIT_MAX).await);
                     }
                     if bank::has("merge-commits-elsewhere") {
                         return at_left(MergeStep::Commit).await;
                     }
                     // Only this node has fetched the locks, so no other leader may commit for it (LH1).
-                    let commit =
-                        Call::Administer(left.range.start.clone(), Admin::Merge(MergeStep::Commit, id));
+                    let commit = Call::Administer(
+                        left.founding_key.clone(),
+                        Admin::Merge(MergeStep::Commit, id.clone()),
+                    );
                     self.order(self.identity.node, &commit, STEP_WAIT_MAX).await
                 };
                 match tried("a merge", committed.await) {
@@ -229,6 +306,11 @@ impl Cluster {
         }
     }
 
+    pub(in crate::cluster) async fn flush(&self) -> Result<(), Error> {
+        let shards = self.local.shards().clone();
+        on_disk(move || shards.flush()).await
+    }
+
     /// M2: returns when this node holds Begin and Freeze durably.
     pub(in crate::cluster) async fn hold_frozen(&self, right: (ShardId, u64)) -> Result<(), Error> {
         if self.placing.volatile {
@@ -237,10 +319,10 @@ impl Cluster {
         if bank::has("merge-not-flushed") {
             return Ok(());
         }
-        let shards = self.local.shards().clone();
+        let shards = self.local.shards();
         self.within(STEP_WAIT_MAX, async {
             shards.changed().until(|| shards.pinned_by(right.0).is_some_and(|id| id.right == right)).await;
-            on_disk(move || shards.flush()).await
+            self.flush().await
         })
         .await
     }

@@ -1,6 +1,6 @@
 //! What this node can tell operators about its cluster. Unlike a survey, it needs no majority.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,16 +62,15 @@ impl Cluster {
 
     /// The number of shards most of whose voters are silent, by the routes of this node. It asks nobody.
     pub fn shards_without_majority(&self) -> usize {
-        let (live, mut at, mut count) = (self.live(), Key::new(), 0);
-        let is_live = |node: &&NodeId| live.contains(node);
+        let (live, mut at) = (self.live(), Key::new());
+        let (is_live, mut counted) = (|node: &&NodeId| live.contains(node), BTreeSet::new());
         while let Some(shard) = self.router.descriptor(&at) {
             let voters = &shard.members.voters;
-            count += usize::from(2 * voters.iter().filter(is_live).count() <= voters.len());
-            if shard.range.end.is_empty() {
-                break;
-            }
-            at = shard.range.end;
+            counted
+                .extend((2 * voters.iter().filter(is_live).count() <= voters.len()).then_some(shard.shard));
+            let Some(range) = shard.ranges.range_of(&at).filter(|range| !range.end.is_empty()) else { break };
+            at.clone_from(&range.end);
         }
-        count
+        counted.len()
     }
 }

@@ -53,7 +53,8 @@ impl Cluster {
                 bytes: usage.measured.map(|bytes| bytes + usage.written),
                 load: usage.load,
                 remote: usage.remote,
-                sticky: meta.sticky,
+                boundaries: meta.boundaries.to_vec(),
+                is_grouped: meta.is_grouped,
                 merging: meta.merge.is_some(),
                 ..Descriptor { leader: Some(self.identity.node), ..descriptor(meta) }.into()
             }
@@ -95,7 +96,7 @@ impl Cluster {
         policy: Arc<Policy>,
         targets: BTreeMap<ShardId, TargetReplicas>,
     ) -> Survey {
-        let mut shards = current(shards, |s| (&s.at.range, (s.at.epoch, s.at.term)));
+        let mut shards = current(shards, |s| (&s.at.ranges, &s.at.founding_key, (s.at.epoch, s.at.term)));
         let now_ns = self.env.clock.monotonic_ns();
         shards.iter_mut().for_each(|s| s.pinned = self.pins.is_pinned(s.at.shard, now_ns));
 
@@ -118,7 +119,15 @@ impl Cluster {
         nodes.iter_mut().for_each(|(id, node)| node.intent = node.intent.or(policy.settings.intent(*id)));
         drop(peers);
         add_handicaps(&mut nodes, &self.mesh.reports(), &self.mesh.delayed_nodes());
-        Survey { now: self.clock.physical(), nodes, shards, targets, policy }
+        Survey {
+            now: self.clock.physical(),
+            nodes,
+            shards,
+            targets,
+            policy,
+            traffic: Arc::default(),
+            is_regrouping: false,
+        }
     }
 
     pub(super) async fn reports(&self) -> (BTreeMap<NodeId, Node>, Vec<Shard>) {

@@ -72,7 +72,8 @@ fn shard(epoch: u64, members: &[u32], leader: Option<u32>) -> Descriptor {
     let members = Vec::from_iter(members.iter().copied().map(NodeId)).into();
     Descriptor {
         shard: ShardId(1),
-        range: KeyRange::all(),
+        ranges: KeyRange::all().into(),
+        founding_key: Vec::new(),
         epoch,
         members,
         leader: leader.map(NodeId),

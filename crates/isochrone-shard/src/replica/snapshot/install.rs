@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, KeyRange, ShardId};
+use isochrone_base::{Bytes, KeyRange, RangeSet, ShardId, bank, version};
 use isochrone_storage::{WriteBatch, mvcc};
 
 use super::{CLEAR_BATCH_KEYS, FILL_BATCH_BYTES, SnapshotError, StagedReader, VERSION, damaged, encode_mark};
 use crate::lifecycle::merge::MergeStep;
 use crate::replica::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
 use crate::shard::Shard;
-use crate::shards::{ShardMeta, Shards};
+use crate::shards::{Map, ShardMeta, Shards};
 
 impl Shards {
     /// Shards whose installation was interrupted, and that are not here until a snapshot of them is installed.
@@ -39,13 +39,14 @@ impl Shards {
         let doomed = match self.claim(staged)? {
             Claim::Done(meta) => return Ok(meta),
             Claim::Doomed(ranges) => ranges,
+            Claim::GivenUp(ranges, refusal) => {
+                self.vacate(shard, &ranges, clear_keys)?;
+                self.mark_installing(shard, &RangeSet::default())?;
+                self.write_map().installing.insert(shard, RangeSet::default());
+                return Err(refusal);
+            }
         };
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, SHARD));
-        batch.delete(mvcc::state_key(shard, APPLIED));
-        batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(&doomed));
-        self.engine.write(batch)?;
-        self.clear(shard, &doomed, clear_keys)?;
+        self.vacate(shard, &doomed, clear_keys)?;
         let mut repl = self.fill(staged, fill_bytes)?;
 
         let mut batch = WriteBatch::new();
@@ -69,8 +70,23 @@ impl Shards {
         map.installing.remove(&shard);
         map.removed.remove(&shard);
         map.insert(new);
-        self.config.activity.signals.raise_all_in(&meta.range);
+        self.config.activity.signals.raise_all_in(&meta.ranges);
         Ok(meta)
+    }
+
+    fn mark_installing(&self, shard: ShardId, doomed: &RangeSet) -> Result<(), SnapshotError> {
+        let mut batch = WriteBatch::new();
+        batch.delete(mvcc::state_key(shard, SHARD));
+        batch.delete(mvcc::state_key(shard, APPLIED));
+        batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(doomed));
+        self.engine.write(batch)?;
+        Ok(())
+    }
+
+    /// The first two steps of an installation.
+    fn vacate(&self, shard: ShardId, doomed: &RangeSet, keys: usize) -> Result<(), SnapshotError> {
+        self.mark_installing(shard, doomed)?;
+        self.clear(shard, doomed, keys)
     }
 
     /// Removes the replica of a shard that left its group, if there is one, and remembers that it did. Nothing of it must
@@ -100,13 +116,15 @@ impl Shards {
         Ok(())
     }
 
-    /// M4: a shard whose first key lies in a newer snapshot of another one was merged.
+    /// M5: a shard whose founding key lies in a newer snapshot of another one was merged.
     fn remove_merged(&self, staged: &StagedReader) -> Result<(), SnapshotError> {
-        for other in self.ranges(&staged.range).iter().filter_map(|range| self.of_key(&range.start)) {
+        let others = Vec::from_iter(self.read_map().overlapping(&staged.ranges).cloned());
+        for other in others {
             let meta = other.meta();
-            let is_merged = meta.shard != staged.meta.shard
-                && meta.epoch < staged.epoch
-                && staged.range.contains(&meta.range.start);
+            let key =
+                if bank::has("lowest-key-shows-a-merge") { meta.ranges.start() } else { &meta.founding_key };
+            let is_merged =
+                meta.shard != staged.meta.shard && meta.epoch < staged.epoch && staged.ranges.contains(key);
             if is_merged && self.pinned_by(meta.shard).is_none_or(|id| id.left.0 == staged.meta.shard) {
                 self.write_map().absorbed.insert(meta.shard);
                 other.retire();
@@ -123,8 +141,7 @@ impl Shards {
                 return Err(SnapshotError::Refused(format!("M2: shard {shard} is being merged")));
             }
             let old = map.by_id.get(&shard).cloned();
-            let mut doomed = map.installing.get(&shard).cloned().unwrap_or_default();
-            doomed.extend(old.as_ref().map(|s| s.range()));
+            let doomed = map.keys_of(shard);
             map.installing.insert(shard, doomed.clone());
             map.removed.insert(shard);
             map.remove(shard);
@@ -185,44 +202,36 @@ impl Shards {
         let mut map = self.write_map();
         let old = map.by_id.get(&shard).cloned();
         let lacks_right =
-            matches!(staged.merge, Some((MergeStep::Begin, id)) if !map.by_id.contains_key(&id.right.0));
+            matches!(&staged.merge, Some((MergeStep::Begin, id)) if !map.by_id.contains_key(&id.right.0));
         if lacks_right || map.absorbed.contains(&shard) || map.pinned_by(shard).is_some() {
             return Err(SnapshotError::Refused(format!("M2: shard {shard} is being merged")));
         }
         if let Some(meta) = old.as_ref().map(|s| s.meta()).filter(|m| m.applied >= staged.meta.index) {
             return Ok(Claim::Done(meta));
         }
-        let mut doomed = map.installing.get(&shard).cloned().unwrap_or_default();
-        doomed.extend(old.as_ref().map(|s| s.range()));
-        doomed.push(staged.range.clone());
-        doomed.sort_unstable();
-        doomed.dedup();
-        for (other, s) in map.by_id.iter().filter(|(id, _)| **id != shard) {
-            let range = s.range();
-            if doomed.iter().any(|d| d.overlaps(&range)) {
-                return Err(SnapshotError::Refused(format!(
-                    "SN1: keys {:02x?} of the snapshot of shard {shard} are covered by shard {other}: {range:02x?}",
-                    staged.range
-                )));
+        let held = map.keys_of(shard);
+        let mut doomed = held.union(&staged.ranges);
+        let claim = match map.check_free(shard, &doomed) {
+            Ok(()) => Claim::Doomed(doomed.clone()),
+            Err(refusal) => {
+                let may_swap = self.version().has(version::RANGE_SETS) && !bank::has("old-keys-kept");
+                if !may_swap || held.is_empty() || map.check_free(shard, &held).is_err() {
+                    return Err(refusal);
+                }
+                doomed = held;
+                Claim::GivenUp(doomed.clone(), refusal)
             }
-        }
-        for (other, ranges) in map.installing.iter().filter(|(id, _)| **id != shard) {
-            if ranges.iter().any(|r| doomed.iter().any(|d| d.overlaps(r))) {
-                return Err(SnapshotError::Refused(format!(
-                    "SN1: keys of the snapshot of shard {shard} are in the unfinished one of shard {other}"
-                )));
-            }
-        }
-        map.installing.insert(shard, doomed.clone());
+        };
+        map.installing.insert(shard, doomed);
         map.remove(shard);
         drop(map);
         if let Some(old) = old {
             old.retire();
         }
-        Ok(Claim::Doomed(doomed))
+        Ok(claim)
     }
 
-    fn clear(&self, shard: ShardId, doomed: &[KeyRange], keys: usize) -> Result<(), SnapshotError> {
+    fn clear(&self, shard: ShardId, doomed: &RangeSet, keys: usize) -> Result<(), SnapshotError> {
         for range in doomed {
             let mut part = range.clone();
             loop {
@@ -272,10 +281,34 @@ impl Shards {
     }
 }
 
+impl Map {
+    /// The keys of a shard's replica, and of its unfinished installation.
+    fn keys_of(&self, shard: ShardId) -> RangeSet {
+        let unfinished = self.installing.get(&shard).cloned().unwrap_or_default();
+        unfinished.union(&self.by_id.get(&shard).map(|s| s.ranges()).unwrap_or_default())
+    }
+
+    /// SN1.
+    fn check_free(&self, shard: ShardId, keys: &RangeSet) -> Result<(), SnapshotError> {
+        let why = if let Some(other) = self.overlapping(keys).find(|other| other.id != shard) {
+            format!("covered by shard {}: {:02x?}", other.id, other.ranges())
+        } else if let Some((other, _)) =
+            self.installing.iter().find(|(id, doomed)| **id != shard && doomed.overlaps_set(keys))
+        {
+            format!("in the unfinished one of shard {other}")
+        } else {
+            return Ok(());
+        };
+        Err(SnapshotError::Refused(format!("SN1: keys of the snapshot of shard {shard} are {why}")))
+    }
+}
+
 /// What a snapshot finds.
 enum Claim {
     /// The replica is as far already.
     Done(ShardMeta),
     /// Keys to be cleared.
-    Doomed(Vec<KeyRange>),
+    Doomed(RangeSet),
+    /// SN6: the old keys are cleared, and the snapshot is refused.
+    GivenUp(RangeSet, SnapshotError),
 }

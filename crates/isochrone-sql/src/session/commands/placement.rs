@@ -271,7 +271,7 @@ async fn shards_of(
     for id in ids {
         shards.extend(names.db.store().shards(keyspace::table_range(id)).await.map_err(kv_error)?);
     }
-    shards.dedup_by_key(|s| s.shard);
+    shards.dedup_by(|a, b| a.range == b.range);
     let show = |key: &[u8]| isochrone_pg_catalog::keys::show(key, snapshot, eval);
     Ok(shards
         .iter()

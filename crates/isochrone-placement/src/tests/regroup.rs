@@ -1,0 +1,271 @@
+//! Regrouping, with fresh samples in each round (PL4, PL5).
+
+use isochrone_base::{Key, keyspace};
+
+use super::*;
+
+const TENANTS: u64 = 72;
+const ROWS: u64 = 16;
+const ROW_BYTES: u64 = 1 << 16;
+
+/// The keys of one commit.
+type Workload = fn(&SplitMix64) -> Vec<Key>;
+
+fn key(table: u32, tenant: u64, row: u64) -> Key {
+    [index_prefix(100 + table, 0), vec![tenant as u8, row as u8]].concat()
+}
+
+fn rows() -> impl Iterator<Item = Key> {
+    (0..3).flat_map(|table| (0..TENANTS * ROWS).map(move |n| key(table, n / ROWS, n % ROWS)))
+}
+
+fn in_a_tenant<const HOT: u64>(random: &SplitMix64) -> Vec<Key> {
+    let tenant = random.below(HOT);
+    (0..3).map(|table| key(table, tenant, random.below(ROWS))).collect()
+}
+
+fn unaligned(random: &SplitMix64) -> Vec<Key> {
+    (0..2).map(|table| key(table, random.below(TENANTS), random.below(ROWS))).collect()
+}
+
+/// Each also appends to a history, as in TPC-B.
+fn with_a_history(random: &SplitMix64) -> Vec<Key> {
+    [unaligned(random), vec![key(3, 200, 0)]].concat()
+}
+
+fn with_a_journal(random: &SplitMix64) -> Vec<Key> {
+    let mut keys = in_a_tenant::<TENANTS>(random);
+    keys.push([&index_prefix(keyspace::JOURNALS, 5), &keys[0][9..]].concat());
+    keys
+}
+
+struct Loaded {
+    cluster: Cluster,
+    random: SplitMix64,
+}
+
+impl Loaded {
+    /// Three tables that size has split into about 36 shards, mostly in the middle of a tenant.
+    fn new(seed: u64, nodes: usize, settings: &[(&str, &str)]) -> Loaded {
+        let random = SplitMix64::split(seed, "regroup");
+        let mut starts = vec![Key::new(), keyspace::first_user_key()];
+        starts.extend(rows().filter(|_| random.below(96) == 0));
+        let settings = [&[("range_max_bytes", "1MB")], settings].concat();
+        let mut cluster = Cluster::new(&vec![""; nodes], starts.len() as u32, 3, &settings);
+        for (at, shard) in cluster.is.shards.iter_mut().enumerate() {
+            shard.at.ranges =
+                KeyRange::new(starts[at].clone(), starts.get(at + 1).cloned().unwrap_or_default()).into();
+            shard.at.founding_key.clone_from(&starts[at]);
+            set_sticky(shard, at < 2);
+        }
+        let mut loaded = Loaded { cluster, random };
+        loaded.measure();
+        loaded.cluster.settle();
+        loaded
+    }
+
+    fn shard_of(&self, key: &[u8]) -> &Shard {
+        self.cluster.is.shards.iter().find(|shard| shard.at.ranges.contains(key)).unwrap()
+    }
+
+    fn measure(&mut self) {
+        let rows = Vec::from_iter(rows());
+        let count = |range: &KeyRange| {
+            rows[rows.partition_point(|row| *row < range.start)..].partition_point(|row| range.contains(row))
+        };
+        for shard in &mut self.cluster.is.shards {
+            shard.bytes = Some(ROW_BYTES * shard.at.ranges.iter().map(count).sum::<usize>() as u64);
+        }
+    }
+
+    /// The mean pieces of a commit, and each node's pieces as a multiple of the mean.
+    fn costs(&self) -> (f64, Vec<f64>) {
+        let (samples, mut led) = (&self.cluster.is.traffic.samples, vec![0.0; self.cluster.is.nodes.len()]);
+        for sample in samples {
+            let shards = sample
+                .keys
+                .iter()
+                .map(|access| &self.shard_of(&access.key).at)
+                .map(|at| (at.shard, at.leader));
+            BTreeMap::from_iter(shards)
+                .into_values()
+                .for_each(|leader| led[leader.unwrap().0 as usize - 1] += 1.0);
+        }
+        let pieces: f64 = led.iter().sum();
+        (pieces / samples.len() as f64, led.iter().map(|own| own * led.len() as f64 / pieces).collect())
+    }
+
+    /// Half of a node's work is that of a leader, and the busiest node is at its limit.
+    fn round(&mut self, workload: Workload) -> bool {
+        let access = |key| Access { key, tenant_bytes: Some(1), is_committed: true };
+        let sample = |_| Sample {
+            per_hour: 720,
+            age: 0,
+            keys: workload(&self.random).into_iter().map(access).collect(),
+        };
+        self.cluster.is.traffic =
+            Arc::new(Traffic::new((0..400 * self.cluster.is.nodes.len()).map(sample).collect()));
+        let (_, led) = self.costs();
+        let busiest = led.iter().copied().fold(0.0, f64::max);
+        for (node, led) in self.cluster.is.nodes.values_mut().zip(led) {
+            let used = (1_000.0 * (1.0 + led) / (1.0 + busiest)) as u32;
+            node.processor = Some(Processor { limit: 1_000, used, spare: 1_000 - used });
+        }
+        let has_changed = self.cluster.round(|| 100);
+        self.measure();
+        has_changed
+    }
+
+    /// Runs until ten rounds change nothing. Gives the pieces of a commit, and the most that one node leads.
+    fn rest(&mut self, workload: Workload) -> (f64, f64) {
+        let mut last_change = 0;
+        for round in 0..80 {
+            if self.round(workload) {
+                last_change = round;
+            } else if round == last_change + 10 {
+                let (pieces, led) = self.costs();
+                println!(
+                    "{last_change} rounds, {} shards, {pieces:.2} pieces, {led:.2?}",
+                    self.cluster.is.shards.len()
+                );
+                return (pieces, led.into_iter().fold(0.0, f64::max));
+            }
+        }
+        panic!("PL4: {:?}", plan(&self.cluster.is));
+    }
+
+    fn explained(&self, key: &[u8]) -> String {
+        explain_traffic(&self.cluster.is, self.shard_of(key).at.shard).join("\n")
+    }
+}
+
+#[test]
+fn tenants_are_aligned_and_spread_and_placement_follows_the_hot_ones() {
+    for seed in 0..5 {
+        let mut loaded = Loaded::new(seed, 9, &[]);
+        for workload in [in_a_tenant::<TENANTS>, in_a_tenant::<18>] {
+            let (pieces, busiest) = loaded.rest(workload);
+            assert!(pieces < 1.02 && busiest < 1.8, "seed {seed}: {pieces} {busiest}");
+        }
+    }
+}
+
+#[test]
+fn journals_follow_their_rows() {
+    let (pieces, busiest) = Loaded::new(1, 9, &[]).rest(with_a_journal);
+    assert!(pieces < 1.02 && busiest < 1.8, "{pieces} {busiest}");
+}
+
+#[test]
+fn one_busy_tenant_stays_whole() {
+    assert_eq!(Loaded::new(1, 9, &[]).rest(in_a_tenant::<1>).0, 1.0);
+}
+
+#[test]
+fn unaligned_keys_share_a_shard_unless_spreading_them_gains_more() {
+    assert_eq!(Loaded::new(1, 3, &[]).rest(unaligned).0, 1.0);
+    assert_eq!(Loaded::new(1, 9, &[]).rest(with_a_history).0, 1.0);
+    let (pieces, busiest) = Loaded::new(1, 9, &[]).rest(unaligned);
+    assert!(pieces > 1.8 && busiest < 3.0, "{pieces} {busiest}");
+}
+
+#[test]
+fn tenants_are_aligned_within_the_bound_on_size() {
+    let mut loaded = Loaded::new(2, 3, &[("group_max_bytes", "20MB")]);
+    assert!(loaded.rest(in_a_tenant::<TENANTS>).0 < 1.02);
+    assert!(loaded.cluster.is.shards.iter().all(|shard| shard.bytes <= Some(20 << 20)));
+}
+
+#[test]
+fn what_split_at_has_parted_in_one_index_stays_apart() {
+    let mut loaded = Loaded::new(1, 3, &[]);
+    set_sticky(&mut loaded.cluster.is.shards[6], true);
+    let boundary = loaded.cluster.is.shards[6].boundaries[0].clone();
+    assert!(loaded.rest(with_a_history).0 < 1.8);
+    let (below, above): (Vec<_>, Vec<_>) =
+        rows().filter(|row| row[..9] == boundary[..9]).partition(|row| *row < boundary);
+    let [below, above] =
+        [below, above].map(|rows| BTreeSet::from_iter(rows.iter().map(|row| loaded.shard_of(row).at.shard)));
+    assert!(below.is_disjoint(&above));
+    assert!(loaded.explained(&key(3, 200, 0)).contains("SPLIT AT has parted them"));
+}
+
+#[test]
+fn no_shard_spans_two_zones() {
+    let mut loaded = Loaded::new(1, 3, &[]);
+    let (mut settings, table) =
+        (loaded.cluster.is.policy.settings.clone(), Target::Table(TableRef { database: 5, oid: 1 }));
+    settings.set(table, "gc.ttlseconds", Some("60")).unwrap();
+    let own = loaded.cluster.is.shards[5].at.ranges.clone();
+    loaded.cluster.is.policy = Arc::new(Policy::new(settings, &[(table, vec![own.hull()])].into()));
+    assert!(loaded.rest(with_a_history).0 < 1.3);
+    assert_eq!(loaded.shard_of(own.start()).at.ranges, own);
+    assert!(loaded.explained(own.start()).contains("their zones"));
+}
+
+#[test]
+fn nothing_is_regrouped_when_it_is_off_at_a_light_load_or_beside_a_slow_node() {
+    for (load, is_slow) in [("0", false), ("1000", false), ("50", true)] {
+        let mut loaded = Loaded::new(1, 3, &[("regroup_load", load)]);
+        loaded.cluster.node(3).is_on_probation = is_slow;
+        loaded.rest(with_a_history);
+        assert!(loaded.cluster.is.shards.iter().all(|shard| !shard.is_grouped));
+    }
+}
+
+#[test]
+fn busy_notifications_leave_the_meta_range_with_the_sequences() {
+    let mut loaded = Loaded::new(1, 3, &[]);
+    loaded.rest(|_| vec![keyspace::NOTIFICATION.to_vec(), key(0, 0, 0)]);
+    let keys = keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix);
+    assert_eq!(loaded.shard_of(&keyspace::NOTIFICATION).at.ranges, keys.into_iter().collect());
+}
+
+#[test]
+fn commits_with_other_tenants_and_notifications_make_no_rule_undo_another() {
+    fn mixed<const PERCENT: u64>(random: &SplitMix64) -> Vec<Key> {
+        let tenants = 1 + usize::from(random.below(100) < PERCENT);
+        (0..tenants)
+            .flat_map(|_| in_a_tenant::<TENANTS>(random))
+            .chain([keyspace::NOTIFICATION.to_vec()])
+            .collect()
+    }
+    for workload in [mixed::<5>, mixed::<15>, mixed::<25>, mixed::<35>, mixed::<50>] {
+        assert!(Loaded::new(3, 3, &[]).rest(workload).0 < 2.25);
+    }
+}
+
+#[test]
+fn journals_of_tenants_that_begin_alike_are_left_out() {
+    let sample = |tenant: &str| {
+        let keys = [(100, tenant), (keyspace::JOURNALS, &tenant[..9])]
+            .map(|(table, rest)| [&index_prefix(table, 0), rest.as_bytes()].concat());
+        Sample {
+            per_hour: 1,
+            age: 0,
+            keys: keys.map(|key| Access { key, tenant_bytes: None, is_committed: true }).into(),
+        }
+    };
+    let traffic = Traffic::new(["customer_1", "customer_2", "supplier_1"].map(sample).into());
+    assert!(traffic.samples.iter().map(|sample| sample.keys.len()).eq([1, 1, 2]));
+}
+
+#[test]
+fn a_merge_that_fails_is_tried_ever_more_rarely_and_balancing_goes_on() {
+    let mut loaded = Loaded::new(1, 3, &[]);
+    loaded.round(in_a_tenant::<1>);
+    let (Cluster { is, memory, .. }, mut attempts, mut held) = (&mut loaded.cluster, 0, 0);
+    is.nodes
+        .values_mut()
+        .for_each(|node| node.processor = Some(Processor { limit: 1_000, used: 1, spare: 999 }));
+    for _second in 0..600 {
+        is.now = is.now.plus_micros(1_000_000);
+        let mut seen = is.clone();
+        memory.steady(&mut seen);
+        let plan = plan(&seen);
+        memory.note(&plan, seen.now);
+        attempts += plan.merges.iter().filter(|merge| merge.groups).count();
+        held += usize::from(seen.is_regrouping);
+    }
+    assert!((5..12).contains(&attempts) && (1..120).contains(&held), "{attempts} {held}");
+}
