@@ -41,6 +41,7 @@ pub mod queues;
 pub mod races;
 pub mod reclaims;
 pub mod registers;
+pub mod regrouping;
 pub mod round_trips;
 pub mod sequences;
 pub mod sessions;

@@ -8,6 +8,7 @@ use isochrone_sim::script::placement::{
     balance, compared_under_repeats, continents, idle_leader_dies, idle_shard_is_read, news_from,
     pinned_in_place,
 };
+use isochrone_sim::script::regrouping;
 
 #[test]
 fn a_transfer_to_the_present_leader_pins_it() {
@@ -67,4 +68,12 @@ fn a_region_is_lost() {
     assert!(matches!(ms("write"), [80..100, 200..220]), "one round trip to a quorum, one to the leader");
     assert!(matches!(ms("read, 2 s old"), [..5, ..5]), "any replica answers");
     assert!(found.resumed < Duration::from_secs(3));
+}
+
+#[test]
+fn tenants_come_to_commit_in_one_entry_and_no_statement_fails_meanwhile() {
+    let found = regrouping::tenants(1, 4).unwrap();
+    println!("{found:?}");
+    assert!(found.entries[0] > 2.5 && found.entries[1] < 1.3, "{found:?}");
+    assert!(found.leaders >= 3 && found.is_at_rest, "{found:?}");
 }

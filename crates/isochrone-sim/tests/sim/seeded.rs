@@ -44,6 +44,19 @@ fn a_seed_is_a_run_of_three_nodes() {
     assert_eq!(first, second, "SIM5");
 }
 
+/// Regrouping exists to avoid two-phase commits, and the simulator has to go on testing those.
+#[test]
+fn runs_that_regroup_still_commit_in_two_phases() {
+    let [without, with] = [None, Some((Fault::Regroup, 200))].map(|regroup| {
+        let mut options = Options { seconds: 30, ..Options::cluster(1) };
+        options.faults.extend(regroup);
+        let report = run(options).unwrap();
+        report.two_phase as f64 / report.committed as f64
+    });
+    println!("in two phases: {without:.2} without regrouping, {with:.2} with it");
+    assert!(without > 0.5 && with > 0.8 * without, "{without} {with}");
+}
+
 /// The audits of a large bank are computed at the shards, through the same faults (PD2, PD3).
 #[test]
 fn sums_at_the_shards_see_one_snapshot() {
