@@ -74,7 +74,7 @@ class Run:
 
 def drive(system: System, driver: Driver) -> Run:
     before = system.counters()
-    with ThreadPoolExecutor() as pool:
+    with ThreadPoolExecutor(len(system.ports)) as pool:
         report = "\n".join(pool.map(lambda port: run(*driver(system, port)), system.ports))
     if not system.is_isochrone:
         clients = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'"
@@ -136,18 +136,24 @@ class Benchmark:
     systems: list[System]
     options: argparse.Namespace
     totals: dict[str, Counter[str]] = dataclasses.field(default_factory=lambda: defaultdict(Counter))
+    warm_up_runs: int = 0  # Before each workload, for placement to follow it. They are not measured.
 
     def compare(self, workload: str, driver: Driver) -> Counter[str]:
         """Prints a row for each system, and gives the number of transactions that each has committed."""
+        warm_ups = {}
         for system in self.systems:
+            warm_ups[system.name] = [
+                drive(system, driver) for _ in range(self.warm_up_runs if system.is_isochrone else 0)
+            ]
             system.settle()
         turns = [[drive(system, driver) for system in self.systems] for _ in range(self.options.runs)]
         medians = [sorted(runs, key=lambda each: each.rate)[len(runs) // 2] for runs in zip(*turns)]
         committed: Counter[str] = Counter()
         for system, runs, median in zip(self.systems, zip(*turns), medians):
             calls = traced(system, driver) if shutil.which("perf") else None
-            committed[system.name] = sum(each.transactions for each in (*runs, calls) if each)
-            self.totals[system.name] += sum((each.costs for each in (*runs, calls) if each), Counter())
+            done = [each for each in (*warm_ups[system.name], *runs, calls) if each]
+            committed[system.name] = sum(each.transactions for each in done)
+            self.totals[system.name] += sum((each.costs for each in done), Counter())
             print_row(workload, system, median, medians[0], calls)
         return committed
 

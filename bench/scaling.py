@@ -68,6 +68,7 @@ def against_postgres(layout: str, options: argparse.Namespace) -> None:
     headline.print_heading(headline.COLUMNS)
     with contextlib.ExitStack() as stack:
         benchmark = headline.start(stack, options, 3)
+        benchmark.warm_up_runs = 0 if layout == "one-shard" else options.warm_up // options.seconds
         for system in benchmark.systems[1:]:
             system.is_split_by_hand = layout == "split-at"
             if layout == "by-size":
@@ -140,7 +141,7 @@ def main() -> None:
     parser = headline.argument_parser(__doc__, parts)
     parser.add_argument("--sizes", type=int, nargs="+", default=[1, 3, 9], help="of the capped clusters")
     parser.add_argument("--share", type=float, default=0.15, help="of a core, for each capped node")
-    parser.add_argument("--warm-up", type=int, default=120, help="seconds before each capped workload")
+    parser.add_argument("--warm-up", type=int, default=120, help="seconds before each workload on split tables")
     parser.add_argument("--cgroup", type=Path, help="the parent of the nodes' cgroups; by default, this one")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(parts):
