@@ -56,7 +56,8 @@ table() {
   row deployment 20 binary deployment
   row drills 20 binary judge drills
   row upgrade-to-tls 90 binary upgrade_to_tls
-  row upgrade-under-load 90 binary upgrade_under_load
+  row upgrade-under-load 90 binary upgrade_under_load "$version_2"
+  row upgrade-under-load-3 90 binary upgrade_under_load "$version_3"
 
   row etcd 20 binary against_etcd --nodes 3 --seed "$seed" --requests $((20000 * factor))
   row etcd-clients 30 binary etcd_clients
@@ -290,7 +291,7 @@ upgrade_to_tls() {
 }
 
 upgrade_under_load() {
-  use_release "$version_2"
+  use_release "$1"
   judge endurance/upgrade
 }
 

@@ -4,7 +4,7 @@
     ISOCHRONE_BIN=target/release/isochrone compat/endurance/simulate.py DIRECTORY [--hours 500] [--first-range N]
 
 Range N has the seeds from 50 N on, with all workloads and faults. In two ranges of three, every seed also splits,
-merges and moves shards. The output of each finished range is a file in the directory, and a new run goes on with
+merges, regroups and moves shards. The output of each finished range is a file in the directory, and a new run goes on with
 the missing ones. Delete a file to run its range again. Several machines can start at different ranges, and then
 pool their files.
 
@@ -22,7 +22,7 @@ from pathlib import Path
 
 RANGE_SEEDS = 50
 ALL_FAULTS = "all,clock-beyond,suspend"
-MOVING = ",split=2000,merge=2000,move=2000"
+MOVING = ",split=2000,merge=2000,move=2000,regroup=500"
 LASTING = "--late --clients 1 --faults lasting,hibernate,flush"
 LIGHT = "--seconds 600 --workload append --pause 10000"
 # The ranges of --lasting take these options in turn.

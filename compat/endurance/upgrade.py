@@ -4,7 +4,8 @@
     ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone compat/endurance/upgrade.py
 
 ISOCHRONE_BEFORE names the binary of the previous release. Each node is drained and stopped as the manual says.
-Afterwards topics and keys join the load. Needs iproute2, confluent-kafka and psycopg.
+Afterwards the shards that size has split must regroup, and topics and keys join the load.
+Needs iproute2, confluent-kafka and psycopg.
 """
 
 import argparse
@@ -14,6 +15,7 @@ from pathlib import Path
 import loads
 from nodes import NODES, Nodes, brokers
 
+from harness.checks import check, within
 from harness.nodes import BINARY
 
 STEPS = 30
@@ -37,15 +39,29 @@ def roll(nodes: Nodes, release: Path, work: list[loads.Load]) -> None:
     print(f"      all nodes run {release}", flush=True)
 
 
+def shards() -> set[int]:
+    return {row[0] for table in ("accounts", "ledger") for row in loads.rows(f"SHOW SHARDS FROM TABLE {table}")}
+
+
+def regroup() -> None:
+    before = len(shards())
+    loads.sql("ALTER TABLE accounts UNSPLIT ALL")
+    loads.sql("SET CLUSTER SETTING regroup_load = 5")
+    within(120, lambda: len(shards()) == 1)
+    check(f"the {before} shards of the transfers have become one", before > 4 and len(shards()) == 1, shards())
+
+
 def main(_: argparse.Namespace) -> None:
     nodes, old = Nodes(3), Path(os.environ["ISOCHRONE_BEFORE"]).resolve()
     choose(nodes, old)
     with brokers.workspace(), nodes:
         work = [loads.Transfers(publishes=False), loads.Slot()]
+        loads.sql("SET CLUSTER SETTING range_max_bytes = '2MB'")
         with loads.running(work):
             for release in BINARY, old, BINARY:
                 roll(nodes, release, work)
             nodes.operate("upgrade", "finish")
+            regroup()
             added = [loads.Records(), loads.Keys()]
             with loads.running(added):
                 roll(nodes, BINARY, work + added)
