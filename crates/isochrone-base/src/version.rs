@@ -98,7 +98,7 @@ pub const DURABLE_CLEANUP: u32 = 4;
 /// The files of a backup name their cluster version.
 pub const BACKUP_VERSIONS: u32 = 4;
 /// A snapshot need not ask every node for its clock.
-pub const CLOCK_BOUNDS: u32 = 4;
+pub const HUBS: u32 = 4;
 /// Nodes probe their links, share what they find, and relay messages for each other.
 pub const RELAYS: u32 = 4;
 /// A new leader asks the gateways for the locks that their transactions hold.

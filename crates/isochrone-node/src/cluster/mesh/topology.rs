@@ -20,7 +20,7 @@ const DETOUR_PROVEN_AFTER: Duration = SILENCE_MAX.checked_div(2).expect("two is 
 /// A detour is reported after this long. One pause or restart of a node causes only shorter ones.
 const DETOUR_REPORTED_AFTER: Duration = Duration::from_secs(8);
 /// For so long after an outage, a link's round trip may be that of the probes that the outage has held.
-const HELD_PROBES_COUNT_FOR: Duration = Duration::from_millis(1_500);
+const HELD_PROBES_IGNORED_FOR: Duration = Duration::from_millis(1_500);
 
 #[derive(Default)]
 struct Peer {
@@ -210,7 +210,8 @@ impl Topology {
     /// delay in one direction only is the queue of a busy interface.
     fn delay_of_links(&self) -> Duration {
         let is_outage = self.since_outage == Some(Duration::ZERO) && !bank::has("outage-counts-as-delay");
-        let has_held = |peer: &Peer| is_outage && peer.detector.is_on_probation_since(HELD_PROBES_COUNT_FOR);
+        let has_held =
+            |peer: &Peer| is_outage && peer.detector.is_on_probation_since(HELD_PROBES_IGNORED_FOR);
         let near = self.peers.iter().filter(|(_, peer)| peer.is_near && !has_held(peer));
         let excess = |(node, peer): (&NodeId, &Peer)| {
             let (out, back) = (peer.detector.link(*node), peer.report()?.link(self.own.node)?);

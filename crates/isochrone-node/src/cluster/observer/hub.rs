@@ -18,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
-use isochrone_base::version::CLOCK_BOUNDS;
+use isochrone_base::version::HUBS;
 use isochrone_base::{NodeId, Timestamp, bank};
 use isochrone_kv::Error;
 use isochrone_net::BoxFuture;
@@ -44,7 +44,7 @@ const REVOKE_PAUSE: Duration = Duration::from_millis(50);
 impl Cluster {
     /// Tells the observer which nodes may be hubs (OB10). To be called often, and when this node turns unfit.
     pub(in crate::cluster) fn review_hubs(&self) {
-        if !self.version().has(CLOCK_BOUNDS) {
+        if !self.version().has(HUBS) {
             return;
         }
         let node = self.identity.node;
@@ -57,7 +57,7 @@ impl Cluster {
     pub(in crate::cluster) async fn enable_promises(&self) -> Result<(), Error> {
         let observer = &self.router.observer;
         if !observer.may_promise.load(Ordering::Acquire)
-            && self.version().has(CLOCK_BOUNDS)
+            && self.version().has(HUBS)
             && observer.select(|peer| matches!(peer, Peer::Near(_))).len() >= HUB_PEERS_MIN
         {
             if !bank::has("promise-leaves-no-flag") {
