@@ -26,11 +26,13 @@ fn weight(survey: &Survey, shard: &Shard, node: NodeId) -> u64 {
 
 /// Shard, from, to. Each one goes to a better place, or lowers the higher weight of the two nodes.
 pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, NodeId)> {
-    let mut weights: BTreeMap<NodeId, u64> = survey.nodes.keys().map(|n| (*n, 0)).collect();
+    // Shards with heat are balanced among themselves, so that its noise moves none of the others (PL3).
+    let mut by_heat: [BTreeMap<NodeId, u64>; 2] =
+        [(); 2].map(|()| survey.nodes.keys().map(|n| (*n, 0)).collect());
     let mut free = Vec::new();
     for (shard, is_busy) in survey.shards.iter().zip(is_busy) {
         let Some(leader) = shard.at.leader else { continue };
-        *weights.entry(leader).or_default() += weight(survey, shard, leader);
+        *by_heat[usize::from(shard.heat > 0)].entry(leader).or_default() += weight(survey, shard, leader);
         free.extend((!is_busy && !shard.pinned).then_some((shard, leader)));
     }
     // The meta range moves last: it is where this runs.
@@ -41,6 +43,7 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
     let mut given: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut transfers = Vec::new();
     for (shard, from) in free {
+        let weights = &mut by_heat[usize::from(shard.heat > 0)];
         let preferences = &survey.policy.zone(shard.at.ranges.start()).lease_preferences;
         let rank = |node: NodeId| {
             let node = &survey.nodes[&node];

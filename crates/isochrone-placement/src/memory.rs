@@ -68,7 +68,7 @@ impl Memory {
         self.regrouping.take_if(|(_, last)| age(*last) > REGROUPING_PAUSE);
         survey.is_regrouping = self.regrouping.is_some_and(|(first, _)| age(first) < BALANCING_WAIT_MAX);
         let heats = heats(survey);
-        for (shard, heat) in survey.shards.iter_mut().zip(heats) {
+        for (shard, (heat, noise)) in survey.shards.iter_mut().zip(heats) {
             let new = || Remembered { warm: now, leader: shard.at.leader, ..Remembered::default() };
             let kept = self
                 .shards
@@ -82,7 +82,7 @@ impl Memory {
                 kept.clients = clients(shard, &survey.nodes, kept.clients.as_deref());
             }
             kept.bytes = steady(kept.bytes, shard.bytes.unwrap_or(kept.bytes));
-            if heat == 0 || kept.heat.abs_diff(heat) > FAIR_HEAT / 8 {
+            if heat == 0 || kept.heat.abs_diff(heat) > noise.max(FAIR_HEAT / 8) {
                 kept.heat = steady(kept.heat, heat);
             }
             shard.heat = kept.heat;
@@ -114,12 +114,15 @@ fn clients(shard: &Shard, nodes: &BTreeMap<NodeId, Node>, before: Option<&str>) 
     (load >= needed).then(|| domain.to_string())
 }
 
-fn heats(survey: &Survey) -> Vec<u64> {
+/// The heat of each shard, and by how much chance alone may move it: three standard deviations.
+fn heats(survey: &Survey) -> Vec<(u64, u64)> {
     let affinity =
         (survey.has_traffic() && survey.shards.iter().any(|s| s.is_grouped)).then(|| Affinity::of(survey));
     let all = (FAIR_HEAT * survey.nodes.values().filter(|node| node.is_available()).count() as u64) as f64;
     let heat = |at: usize| {
-        affinity.as_ref().filter(|_| survey.shards[at].is_grouped).map_or(0.0, |a| all * a.share(&[at]))
+        let affinity = affinity.as_ref().filter(|_| survey.shards[at].is_grouped)?;
+        let heat = (all * affinity.share(&[at])) as u64;
+        Some((heat, 3 * heat / affinity.samples(&[at]).count().max(16).isqrt() as u64))
     };
-    (0..survey.shards.len()).map(|at| heat(at) as u64).collect()
+    (0..survey.shards.len()).map(|at| heat(at).unwrap_or_default()).collect()
 }

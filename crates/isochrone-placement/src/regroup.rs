@@ -67,6 +67,7 @@ pub(crate) enum Step {
 /// Why shards stay apart.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Obstacle {
+    System,
     Zones,
     Pinned,
     Boundary,
@@ -160,10 +161,9 @@ impl<'a> Regrouping<'a> {
         let keys = RangeSet::from_iter(all().flat_map(|shard| &shard.at.ranges).cloned());
         let bytes = all().filter_map(|shard| shard.bytes).fold(0, u64::saturating_add);
         let clients = || all().filter_map(|shard| shard.clients.as_ref());
-        if all().any(|shard| shard.at.is_system())
-            || policy.zone_boundary(&keys).is_some()
-            || clients().min() != clients().max()
-        {
+        if all().any(|shard| shard.at.is_system()) {
+            Some(Obstacle::System)
+        } else if policy.zone_boundary(&keys).is_some() || clients().min() != clients().max() {
             Some(Obstacle::Zones)
         } else if all().any(|shard| shard.pinned) {
             Some(Obstacle::Pinned)
@@ -376,6 +376,7 @@ impl<'a> Regrouping<'a> {
     fn explain_pair(&self, pair: [usize; 2]) -> &'static str {
         let has_tenants = self.affinity.edges[&pair].divided.len() >= SAMPLES_MIN;
         match self.obstacle_of_pair(pair) {
+            Some(Obstacle::System) => "sequences and notifications never share a shard with tables",
             Some(Obstacle::Zones) => "their zones or the regions of their clients differ",
             Some(Obstacle::Pinned) => "a leader was placed by hand",
             Some(Obstacle::Boundary) => "SPLIT AT has parted them",

@@ -42,6 +42,7 @@ fn with_a_journal(random: &SplitMix64) -> Vec<Key> {
 struct Loaded {
     cluster: Cluster,
     random: SplitMix64,
+    samples: usize,
 }
 
 impl Loaded {
@@ -58,7 +59,7 @@ impl Loaded {
             shard.at.founding_key.clone_from(&starts[at]);
             set_sticky(shard, at < 2);
         }
-        let mut loaded = Loaded { cluster, random };
+        let mut loaded = Loaded { cluster, random, samples: 400 * nodes };
         loaded.measure();
         loaded.cluster.settle();
         loaded
@@ -103,8 +104,7 @@ impl Loaded {
             age: 0,
             keys: workload(&self.random).into_iter().map(access).collect(),
         };
-        self.cluster.is.traffic =
-            Arc::new(Traffic::new((0..400 * self.cluster.is.nodes.len()).map(sample).collect()));
+        self.cluster.is.traffic = Arc::new(Traffic::new((0..self.samples).map(sample).collect()));
         let (_, led) = self.costs();
         let busiest = led.iter().copied().fold(0.0, f64::max);
         for (node, led) in self.cluster.is.nodes.values_mut().zip(led) {
@@ -219,6 +219,7 @@ fn busy_notifications_leave_the_meta_range_with_the_sequences() {
     loaded.rest(|_| vec![keyspace::NOTIFICATION.to_vec(), key(0, 0, 0)]);
     let keys = keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix);
     assert_eq!(loaded.shard_of(&keyspace::NOTIFICATION).at.ranges, keys.into_iter().collect());
+    assert!(loaded.explained(&key(0, 0, 0)).contains("never share a shard with tables"));
 }
 
 #[test]
@@ -268,4 +269,13 @@ fn a_merge_that_fails_is_tried_ever_more_rarely_and_balancing_goes_on() {
         held += usize::from(seen.is_regrouping);
     }
     assert!((5..12).contains(&attempts) && (1..120).contains(&held), "{attempts} {held}");
+}
+
+#[test]
+fn the_noise_of_few_samples_seldom_moves_a_leader() {
+    let mut loaded = Loaded::new(1, 3, &[("regroup_load", "5")]);
+    loaded.rest(in_a_tenant::<24>);
+    loaded.samples = 200;
+    let changes = (0..200).filter(|_| loaded.round(in_a_tenant::<24>)).count();
+    assert!(changes <= 20, "{changes}");
 }
