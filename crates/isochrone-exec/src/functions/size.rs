@@ -88,13 +88,19 @@ fn ranges(function: &str, args: &[Datum], names: &Names) -> Result<Option<Vec<Ke
     }))
 }
 
+/// A larger range of a shard counts with its stored size, which includes old versions.
+const SCANNED_BYTES_MAX: u64 = 4 << 20;
+
 async fn bytes(range: KeyRange, x: &mut Exec<'_>) -> Result<u64, Error> {
     let mut total = 0;
     // Most tables end within a page, and their shards are not asked.
     let Some(mut range) = page(&range, &mut total, x).await? else { return Ok(total) };
     let mut shards = x.store.shards(range.clone()).await.map_err(kv_error)?;
     shards.retain(|s| {
-        s.range.start >= range.start && !s.range.end.is_empty() && s.range.end <= range.end && s.bytes > 0
+        s.range.start >= range.start
+            && !s.range.end.is_empty()
+            && s.range.end <= range.end
+            && s.bytes > SCANNED_BYTES_MAX
     });
     shards.sort_by(|a, b| a.range.start.cmp(&b.range.start));
     let mut unread = Vec::new();
