@@ -489,6 +489,18 @@ fn readers_of_a_sequence_hear_that_its_replica_is_gone() {
 }
 
 #[test]
+fn readers_of_a_sequence_hear_that_a_leaving_leader_steps_down() {
+    let w = World::new();
+    let at = w.shards.get(LEFT).unwrap().meta();
+    w.shards.apply_members(LEFT, at.applied + 1, at.applied_term, &VOTERS[1..].into()).unwrap();
+    let signal = w.shards.signal(b"a");
+    let changed = std::pin::pin!(signal.notified());
+    assert!(w.shards.rows(b"a").is_some());
+    w.shards.follow(LEFT, None);
+    assert!(changed.enable() && w.shards.rows(b"a").is_none());
+}
+
+#[test]
 fn an_installed_replica_can_lead() {
     let mut w = World::new();
     w.put(1, "a", "x");
