@@ -7,7 +7,6 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
-use isochrone_exec::HostSession;
 use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::{Formats, Outcome, ScriptSink};
 use isochrone_syntax::ast::Utility;
@@ -312,7 +311,7 @@ impl Session {
         };
         let result = result.map_err(|e| self.ctx.cancel.explain(self.explain_conflict(e)));
         if let Err(e) = &result {
-            self.set_definer(None);
+            self.leave_dropped_routines();
             self.reporter.audit_failure(&self.settings, e);
             self.failed(e);
             self.txn.await_releases().await;
@@ -555,8 +554,7 @@ impl Session {
 
     /// DL1: a statement begins. It ends with [`super::statement::CurrentStatement::end`].
     pub(crate) fn begin_statement(&mut self) {
-        // The last one may have been dropped inside a routine.
-        self.set_definer(None);
+        self.leave_dropped_routines();
         self.txn.close_past();
         self.current.begin(&self.ctx, &self.settings);
     }

@@ -123,6 +123,19 @@ async fn endless_work_is_cancelled_past_any_handler() {
 }
 
 #[tokio::test]
+async fn a_routine_that_is_cancelled_while_it_waits_leaves_nothing_to_the_next_statement() {
+    let db = database();
+    let (mut holder, mut c) = (Client::new(&db).await, Client::new(&db).await);
+    holder.ok("CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (1)").await;
+    holder.ok("BEGIN; SELECT * FROM t FOR UPDATE").await;
+    for wait in ["pg_sleep(60)", "* FROM t FOR UPDATE"] {
+        let out = c.run(&format!("SET statement_timeout = 100; DO 'BEGIN PERFORM {wait}; END'")).await;
+        assert!(out.contains("ERROR 57014"), "{out}");
+        c.ok("DO 'BEGIN COMMIT; END'").await;
+    }
+}
+
+#[tokio::test]
 async fn what_a_routine_keeps_is_charged() {
     let mut c = Client::new(&database_with(TestStore::default().kv(), Budget::new(1 << 30, 1 << 20))).await;
     let large = "repeat('x', 10000 + length(s))";

@@ -168,6 +168,15 @@ impl Session {
         Ok(())
     }
 
+    /// A cancelled statement may be dropped inside a routine, which then never gets to
+    /// [`Self::leave_routine`].
+    pub(crate) fn leave_dropped_routines(&mut self) {
+        self.set_definer(None);
+        if self.nesting.is_nested() {
+            self.nesting.reset(false);
+        }
+    }
+
     pub(crate) fn begin_subtransaction(&mut self) -> Result<(), Error> {
         self.transaction();
         self.txn.savepoint(&self.settings, &self.cursors, SUBTRANSACTION).map(|()| self.nesting.atomic += 1)
