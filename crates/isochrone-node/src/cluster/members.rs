@@ -140,6 +140,9 @@ impl Cluster {
             let belongs = g.leading || (g.leader.is_some() && g.members.contains(me));
             unclear.extend((!belongs || is_frozen(shard)).then_some(shard));
         }
+        // A frozen shard may have moved away before its merge was committed. Its group is not awake if it
+        // hibernates or has one member, but the shard stays active at its leader.
+        unclear.extend(shards.active().iter().map(|shard| shard.id()).filter(|shard| is_frozen(*shard)));
         unclear.sort_unstable();
         unclear.dedup();
         unclear.retain(|shard| shards.pinned_by(*shard).is_none());
