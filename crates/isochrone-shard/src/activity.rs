@@ -74,7 +74,8 @@ impl Shard {
         self.active.load(Ordering::Relaxed)
     }
 
-    /// Ticks pass it over from now on, if it has no background work.
+    /// Ticks pass it over from now on, if it has no background work. A frozen replica stays active, so that
+    /// its node finds out if the merge was committed elsewhere.
     pub(crate) fn rest_if_idle(&self) {
         let mut g = self.lock();
         let r = &g.repl;
@@ -90,6 +91,7 @@ impl Shard {
         let is_indexed = g.changes.as_ref().is_some_and(|index| !index.is_empty());
         if !((g.term != 0 && has_work)
             || is_indexed
+            || r.is_frozen()
             || g.left
             || (g.term == 0 && g.following.served)
             || g.checkpoint.is_some())

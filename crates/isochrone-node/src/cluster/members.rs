@@ -141,7 +141,7 @@ impl Cluster {
             unclear.extend((!belongs || is_frozen(shard)).then_some(shard));
         }
         // A frozen shard may have moved away before its merge was committed. Its group is not awake if it
-        // hibernates or has one member, but the shard stays active at its leader.
+        // hibernates or has one member, but its replicas stay active.
         unclear.extend(shards.active().iter().map(|shard| shard.id()).filter(|shard| is_frozen(*shard)));
         unclear.sort_unstable();
         unclear.dedup();

@@ -138,6 +138,16 @@ fn m4_a_snapshot_of_the_merged_shard_replaces_both_halves() {
 }
 
 #[test]
+fn a_frozen_follower_stays_active() {
+    let w = begun();
+    assert!(step(&w, Freeze));
+    let right = w.shards.get(RIGHT).unwrap();
+    right.follow(None);
+    right.rest_if_idle();
+    assert!(w.shards.active().iter().any(|shard| shard.id() == RIGHT));
+}
+
+#[test]
 fn a_shard_is_measured_with_its_old_versions() {
     let w = World::new();
     for (txn, key) in (1..).zip(["a", "b", "c", "d", "d", "d"]) {
