@@ -14,6 +14,7 @@
 //! * [`quiet`] R32, as a small model of its own.
 //! * [`observation`] and [`claims`]: observed snapshots, and locks that follow their leader, likewise.
 //! * [`promises`]: idle nodes that a snapshot does not ask, likewise.
+//! * [`read_grants`] and [`read_leases`]: consistent reads at a follower, likewise.
 //! * [`columns`] R45, likewise.
 //! * [`support`]: node leases that other nodes extend, likewise.
 //! * [`advisory`]: advisory locks that outlive their managers, likewise.
@@ -36,6 +37,8 @@ mod notices;
 pub mod observation;
 pub mod promises;
 pub mod quiet;
+pub mod read_grants;
+pub mod read_leases;
 pub mod reclaims;
 mod recovery;
 pub mod regrouping;
