@@ -97,6 +97,7 @@ pub(crate) async fn plain_row(insert: &InsertPlan, x: &mut Exec<'_>) -> Result<V
         row.push(eval(e, RowRef::NONE, &cx)?);
     }
     if insert.writer.members.is_none() {
+        insert::assign_row_id(&insert.writer, &mut row, x);
         dml::check_row(&insert.writer, &insert.checks, &mut row, x)?;
     }
     Ok(row)

@@ -31,6 +31,7 @@ use std::pin::Pin;
 pub use columns::{ColumnRead, ColumnReads, Columns};
 pub use counter::{counter_bytes, counter_value};
 pub use error::{Conflict, Error};
+pub use isochrone_placement::row_ids;
 pub use lock::{Lock, LockMode};
 pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
 pub use read::{BatchRead, Computed, Found, Offer, Page, Read, ReadAs, ScanOptions, Validate};

@@ -183,6 +183,9 @@ pub trait KvTxn: Send {
 
     /// Buffers a write. It is sent only at commit.
     fn write(&mut self, key: Key, write: Write) -> Result<(), Error>;
+    /// The id for a new row of a table without a primary key, whose sequence has given this number. If the
+    /// table is spread, the id lies in a shard that the transaction has written to ([`crate::row_ids`]).
+    fn row_id(&mut self, table: u32, number: i64) -> i64;
     /// Would [`Write::Edit`] save a round trip for this key? Only if another node leads it.
     fn takes_edit(&self, key: &[u8]) -> bool;
     /// Appends an entry, which is not empty, to the transaction's journal. That is a list which commits with

@@ -295,6 +295,7 @@ impl Node {
         let coordinator =
             Coordinator::new(router.clone(), clock.clone(), env.random.clone(), env.timer.clone(), config)?;
         coordinator.set_gate(observer);
+        coordinator.set_sampler(router.clone());
         let recoverer = Recoverer::new(coordinator.clone());
         let recover = WeakRecover(OnceLock::new());
         let _first = recover.0.set(Arc::downgrade(&recoverer));

@@ -28,6 +28,8 @@ pub(crate) struct Edge<'a> {
 
 pub(crate) struct Affinity<'a> {
     survey: &'a Survey,
+    /// The ranges of all shards in key order, if there are samples.
+    ranges: Vec<(&'a KeyRange, usize)>,
     /// For each shard, the numbers of the samples that use it.
     users: Vec<Vec<usize>>,
     /// For each shard, the work of the commits that it shares with others, whatever the alignment.
@@ -45,14 +47,10 @@ impl<'a> Affinity<'a> {
         let mut ranges: Vec<(&KeyRange, usize)> =
             shards.flat_map(|(at, shard)| shard.at.ranges.iter().map(move |range| (range, at))).collect();
         ranges.sort_unstable();
-        let place = |access: &'a Access| {
-            let (range, at) =
-                ranges[..ranges.partition_point(|(range, _)| range.start <= access.key)].last()?;
-            range.contains(&access.key).then_some((*at, access))
-        };
         let (users, unaligned) = (vec![Vec::new(); count], vec![0; count]);
-        let mut affinity = Affinity { survey, users, unaligned, edges: BTreeMap::new(), total: 0 };
+        let mut affinity = Affinity { survey, ranges, users, unaligned, edges: BTreeMap::new(), total: 0 };
         for (number, sample) in traffic.samples.iter().enumerate() {
+            let place = |access: &'a Access| Some((affinity.place(&access.key)?, access));
             let mut keys = Vec::from_iter(sample.keys.iter().filter_map(place));
             keys.sort_by_key(|(at, _)| *at);
             keys.chunk_by(|a, b| a.0 == b.0).for_each(|keys| affinity.users[keys[0].0].push(number));
@@ -61,6 +59,13 @@ impl<'a> Affinity<'a> {
             affinity.total += sample.work();
         }
         affinity
+    }
+
+    /// The shard of a key.
+    pub fn place(&self, key: &[u8]) -> Option<usize> {
+        let (range, at) =
+            self.ranges[..self.ranges.partition_point(|(range, _)| *range.start <= *key)].last()?;
+        range.contains(key).then_some(*at)
     }
 
     fn add_commit(&mut self, sample: &'a Sample, keys: &[(usize, &'a Access)]) {

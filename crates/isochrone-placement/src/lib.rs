@@ -15,6 +15,7 @@
 
 mod affinity;
 mod allocator;
+pub mod bugs;
 mod components;
 mod cuts;
 mod leaders;
@@ -23,6 +24,7 @@ mod memory;
 mod policy;
 mod regroup;
 pub mod removal;
+pub mod row_ids;
 mod status;
 mod survey;
 #[cfg(test)]
@@ -38,4 +40,4 @@ pub use status::{Status, Unavailable};
 pub use survey::{
     Descriptor, Health, Node, Processor, Reason, Shard, Survey, TargetReplicas, current, leave_no_gap,
 };
-pub use traffic::{Access, Sample, Traffic};
+pub use traffic::{Access, Append, Sample, Traffic};

@@ -1,24 +1,32 @@
 //! Which keys shall share a shard, so that most commits take one log entry (ADR 100).
 //!
-//! Four rules propose steps, and the first that names a shard has it:
+//! Six rules propose steps, and the first that names a shard has it:
 //!
 //! 1. Shards that are entangled with each other become one, if that one can do their work.
 //! 2. Two shards that share tenants merge. If that would be too much, those tenants are split off first.
 //! 3. Two shards that mostly commit together merge, if that overloads no node.
 //! 4. A shard that is too large or too busy is split where few transactions use both sides.
+//! 5. Shards that append to a table without a primary key merge with its end, if one can do their work. This
+//!    rule runs after the first.
+//! 6. Otherwise each of them gets a lane of that table ([`lanes`]).
 //!
 //! Invariants
 //!   PL4  No rule undoes another's step while the load stays the same. Merges stop well short of the size and
 //!        work at which shards are split, and a cheap cut leaves its sides neither entangled nor a tenant
 //!        divided.
 //!   PL5  No merge joins two zones, or keys of one index that a boundary parts.
+//!   PL6  Under a steady load, keys that commit together come to share a shard, unless that overloads a node
+//!        or breaks PL5.
+
+mod lanes;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
-use isochrone_base::{Key, KeyRange, NodeId, RangeSet, ShardId, keyspace};
+use isochrone_base::{Key, KeyRange, NodeId, RangeSet, ShardId, bank, keyspace};
 
+use self::lanes::Appends;
 use crate::affinity::{Affinity, Divided, Edge};
 use crate::components::Components;
 use crate::cuts::{self, Cut};
@@ -109,11 +117,15 @@ impl<'a> Regrouping<'a> {
     /// No two steps name the same shard.
     pub fn steps(&mut self) -> Vec<Step> {
         if self.survey.regroups() {
+            let appends = Appends::all(self.survey, &self.affinity);
             self.relieve_meta_range();
             self.merge_components();
+            self.gather_appends(&appends);
             self.align_tenants();
             self.merge_pairs();
-            self.split_overloaded();
+            self.split_overloaded(&appends);
+            self.add_lanes_to_splits(&appends);
+            self.give_lanes(&appends);
         }
         std::mem::take(&mut self.steps)
     }
@@ -157,22 +169,30 @@ impl<'a> Regrouping<'a> {
 
     /// What keeps these shards from becoming one that has at most `share_max` of all work.
     fn obstacle(&self, shards: &[usize], share_max: f64) -> Option<Obstacle> {
+        self.obstacle_with(shards, &RangeSet::default(), share_max)
+    }
+
+    /// The same, if some keys without rows join them.
+    fn obstacle_with(&self, shards: &[usize], more: &RangeSet, share_max: f64) -> Option<Obstacle> {
         let (policy, all) = (&self.survey.policy, || shards.iter().map(|at| self.shard(*at)));
-        let keys = RangeSet::from_iter(all().flat_map(|shard| &shard.at.ranges).cloned());
+        let keys = RangeSet::from_iter(all().flat_map(|shard| &shard.at.ranges).chain(more).cloned());
         let bytes = all().filter_map(|shard| shard.bytes).fold(0, u64::saturating_add);
         let clients = || all().filter_map(|shard| shard.clients.as_ref());
+        let has_two_zones = || policy.zone_boundary(&keys).is_some() || clients().min() != clients().max();
+        let is_large = bytes > policy.group_bytes_max(keys.start()) / 4 * 3 || keys.len() > RANGES_MAX;
         if all().any(|shard| shard.at.is_system()) {
             Some(Obstacle::System)
-        } else if policy.zone_boundary(&keys).is_some() || clients().min() != clients().max() {
+        } else if has_two_zones() && !bank::has("merge-ignores-zones") {
             Some(Obstacle::Zones)
         } else if all().any(|shard| shard.pinned) {
             Some(Obstacle::Pinned)
-        } else if self.is_parted(&keys) {
+        } else if self.is_parted(&keys) && !bank::has("merge-ignores-boundaries") {
             Some(Obstacle::Boundary)
-        } else if bytes > policy.group_bytes_max(keys.start()) / 4 * 3 || keys.len() > RANGES_MAX {
+        } else if is_large && !bank::has("merge-ignores-size") {
             Some(Obstacle::Size)
         } else {
-            (self.affinity.share(shards) > share_max.max(self.light_share)).then_some(Obstacle::Load)
+            let is_busy = self.affinity.share(shards) > share_max.max(self.light_share);
+            (is_busy && !bank::has("merge-ignores-load")).then_some(Obstacle::Load)
         }
     }
 
@@ -189,7 +209,8 @@ impl<'a> Regrouping<'a> {
     fn relieve_meta_range(&mut self) {
         let keys = RangeSet::from_iter(keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix));
         let uses = |sample: &&Sample| sample.keys.iter().any(|access| keys.contains(&access.key));
-        if rate(self.affinity.samples(&[0]).filter(uses)) >= self.survey.policy.regroup_load {
+        let is_busy = rate(self.affinity.samples(&[0]).filter(uses)) >= self.survey.policy.regroup_load;
+        if is_busy && !bank::has("sequences-stay-in-the-meta-range") {
             self.add(Step::Split(0, keys.intersection(&self.shard(0).at.ranges), SplitReason::Load));
         }
     }
@@ -215,7 +236,7 @@ impl<'a> Regrouping<'a> {
         places.for_each(|at| members.entry(components.of(at)).or_default().push(at));
         members.retain(|_, shards| shards.iter().map(|at| evidence[*at]).sum::<usize>() >= SAMPLES_MIN);
         for shards in members.into_values() {
-            if self.obstacle_of_component(&shards).is_none() {
+            if self.obstacle_of_component(&shards).is_none() && !bank::has("entangled-shards-stay-apart") {
                 self.add(Step::Merge(shards));
             }
         }
@@ -237,7 +258,7 @@ impl<'a> Regrouping<'a> {
         let pairs = self.pairs(|edge| edge.divided.len());
         for may_split in [false, true] {
             for &pair in &pairs {
-                if pair.iter().any(|at| self.is_taken[*at]) {
+                if pair.iter().any(|at| self.is_taken[*at]) || bank::has("tenants-stay-divided") {
                     continue;
                 }
                 match self.obstacle(&pair, self.fair_share) {
@@ -315,7 +336,7 @@ impl<'a> Regrouping<'a> {
     /// Rule 3.
     fn merge_pairs(&mut self) {
         for pair in self.pairs(|edge| edge.unaligned.len()) {
-            let are_free = pair.iter().all(|at| !self.is_taken[*at]);
+            let are_free = pair.iter().all(|at| !self.is_taken[*at]) && !bank::has("pairs-stay-apart");
             if are_free && self.are_entangled(pair) && self.obstacle_of_pair(pair).is_none() {
                 self.add(Step::Merge(pair.into()));
             }
@@ -335,7 +356,7 @@ impl<'a> Regrouping<'a> {
 
     /// Rule 4. Below the sizes and loads that count here, a leader splits its shard by itself unless it is
     /// grouped.
-    fn split_overloaded(&mut self) {
+    fn split_overloaded(&mut self, appends: &[Appends]) {
         let Survey { policy, nodes, traffic, shards, .. } = self.survey;
         let localities = Vec::from_iter(
             nodes.values().filter(|node| node.is_available()).map(|node| node.locality.clone()),
@@ -355,7 +376,11 @@ impl<'a> Regrouping<'a> {
             let cores =
                 shard.at.leader.and_then(|leader| nodes[&leader].processor).map_or(1, Processor::cores);
             let is_hot = may_spread && shard.is_grouped && shard.load > policy.split_load * cores.min(8);
-            if !(is_large || lacks_time || is_hot) {
+            if !(is_large || lacks_time || is_hot) || bank::has("busy-shard-stays-whole") {
+                continue;
+            }
+            if is_large && let Some(rows) = self.old_rows(at, appends) {
+                self.add(Step::Split(at, rows, SplitReason::Size));
                 continue;
             }
             let Some(cut) = cuts::best(traffic, ranges, &Vec::from_iter(self.affinity.samples(&[at]))) else {
@@ -406,5 +431,11 @@ pub fn explain_traffic(survey: &Survey, shard: ShardId) -> Vec<String> {
             regrouping.explain_pair(pair)
         )
     });
-    regrouping.affinity.describe(at).into_iter().chain(partners).collect()
+    regrouping
+        .affinity
+        .describe(at)
+        .into_iter()
+        .chain(partners)
+        .chain(regrouping.explain_appends(at))
+        .collect()
 }

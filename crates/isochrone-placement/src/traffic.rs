@@ -12,6 +12,7 @@ use isochrone_base::range::prefix_end;
 use isochrone_base::{Key, KeyRange, RangeSet, keyspace};
 
 use crate::components::Components;
+use crate::row_ids::LANE_IDS;
 
 /// Nothing is concluded from fewer samples.
 pub(crate) const SAMPLES_MIN: usize = 4;
@@ -40,8 +41,19 @@ impl Access {
     }
 }
 
-/// One transaction.
+/// New rows of a table without a primary key, which a transaction has made after another write.
 #[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Append {
+    /// The table's id.
+    pub table: u32,
+    /// What the table's sequence gave the first of them.
+    pub number: i64,
+    /// The key that they follow, or its beginning.
+    pub host: Key,
+}
+
+/// One transaction.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Sample {
     /// It stands for so many transactions an hour.
     pub per_hour: u32,
@@ -49,6 +61,8 @@ pub struct Sample {
     pub age: u8,
     /// Its keys, or some of them.
     pub keys: Vec<Access>,
+    /// One for each table at most.
+    pub appends: Vec<Append>,
 }
 
 impl Sample {
@@ -105,6 +119,16 @@ fn drop_shared_journals(samples: &mut [Sample]) {
     samples.iter_mut().for_each(|sample| sample.keys.retain(|access| !is_shared(&access.key)));
 }
 
+/// Rows that can follow their transaction into any shard tie no shards together.
+fn drop_appended_rows(Sample { keys, appends, .. }: &mut Sample) {
+    let commits = keys.iter().any(|access| access.is_committed);
+    appends.retain(|append| commits && (0..LANE_IDS).contains(&append.number));
+    for append in appends {
+        let rows = keyspace::index_prefix(append.table, 0);
+        keys.retain(|access| !(access.is_committed && access.index() == rows));
+    }
+}
+
 /// The samples of all gateways.
 #[derive(Debug, Default)]
 pub struct Traffic {
@@ -116,6 +140,7 @@ pub struct Traffic {
 impl Traffic {
     /// Finds the families.
     pub fn new(mut samples: Vec<Sample>) -> Traffic {
+        samples.iter_mut().for_each(drop_appended_rows);
         drop_shared_journals(&mut samples);
         let indexes =
             Vec::from_iter(BTreeSet::from_iter(samples.iter().flat_map(|s| &s.keys).map(Access::index)));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
-use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::{Generated, IndexDescriptor, ROW_ID, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, key_loses};
 use isochrone_kv::Columns;
@@ -200,6 +200,8 @@ pub struct TableWriter {
     pub exclusions: Vec<Arc<Exclusion>>,
     /// The position of the stamp, if the statement reads `xmin`.
     pub stamp: Option<usize>,
+    /// The position of the hidden row id, if it has one.
+    pub row_id: Option<usize>,
     /// Positions of columns that may not be NULL.
     pub not_null: Vec<usize>,
     /// Generated columns, by position.
@@ -233,6 +235,7 @@ impl TableWriter {
                 .collect::<Result<_, _>>()?,
             exclusions: Exclusion::all(table, catalog)?,
             stamp: isochrone_catalog::stamp::position(table),
+            row_id: table.columns.iter().position(|column| column.hidden && column.name == ROW_ID),
             not_null: (0..table.columns.len()).filter(|at| never_null(table, *at)).collect(),
             table: table.clone(),
             generated,

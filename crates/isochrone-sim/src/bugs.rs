@@ -27,6 +27,7 @@ isochrone_base::bugs! {
 pub fn all() -> impl Iterator<Item = &'static Bug> {
     let lists = [
         isochrone_base::bugs::BUGS,
+        isochrone_placement::bugs::BUGS,
         isochrone_clock::bugs::BUGS,
         isochrone_wal::bugs::BUGS,
         isochrone_storage::bugs::BUGS,

@@ -56,6 +56,12 @@ impl Staging {
     }
 }
 
+/// Learns for placement what the requests to shards do not show.
+pub trait AppendSampler: Send + Sync {
+    /// A row of a table without a primary key has this number, and would follow the written key `host`.
+    fn note_append(&self, txn: TxnId, table: u32, number: i64, host: &[u8]);
+}
+
 /// The state that all transactions of one node share.
 pub struct Coordinator {
     pub(crate) client: Arc<dyn ShardClient>,
@@ -70,6 +76,7 @@ pub struct Coordinator {
     pub(crate) follow_ups: crate::commit::FollowUps,
     staging: Staging,
     gate: OnceLock<Arc<dyn WriteGate>>,
+    pub(crate) sampler: OnceLock<Arc<dyn AppendSampler>>,
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
     pub(crate) backlogs: crate::changes::Backlogs,
@@ -102,6 +109,7 @@ impl Coordinator {
             staging: Staging::new(config.memory.limit() / STAGED_PART),
             follow_ups: Default::default(),
             gate: OnceLock::new(),
+            sampler: OnceLock::new(),
             broken: OnceLock::new(),
             commits: 0.into(),
             backlogs: Default::default(),
@@ -115,6 +123,11 @@ impl Coordinator {
     /// Makes all commits pass a gate. Only the first call counts.
     pub fn set_gate(&self, gate: Arc<dyn WriteGate>) {
         let _only_the_first = self.gate.set(gate);
+    }
+
+    /// Only the first call counts.
+    pub fn set_sampler(&self, sampler: Arc<dyn AppendSampler>) {
+        let _only_the_first = self.sampler.set(sampler);
     }
 
     /// See [`gate::pass`].

@@ -44,6 +44,7 @@
 //! snapshot stays: as in PostgreSQL, an UPDATE sees the newest version of the rows it waited for, and no new
 //! rows.
 
+mod appends;
 mod batches;
 mod cache;
 mod committing;

@@ -32,6 +32,14 @@ use crate::writes::conflict::{self, Existing};
 use crate::writes::dml::{Returned, Rounds, check_row, check_violation};
 use crate::writes::moves;
 
+/// Turns the number that a new row has drawn into its row id, if its table has such ids.
+#[inline]
+pub(crate) fn assign_row_id(writer: &TableWriter, row: &mut [Datum], x: &mut Exec<'_>) {
+    if let Some(Datum::Int8(id)) = writer.row_id.map(|at| &mut row[at]) {
+        *id = x.txn.row_id(writer.table.table_id, *id);
+    }
+}
+
 /// Writes a new row and its index entries; the error says what it conflicts with.
 pub(crate) async fn insert_row(writer: &TableWriter, row: &[Datum], x: &mut Exec<'_>) -> Result<(), Error> {
     store_row(writer, row, Event::Insert, x).await
@@ -207,6 +215,7 @@ impl Insertion<'_> {
                 InsertColumn::Default(n) => defaults[*n].clone(),
             })
             .collect();
+        assign_row_id(&p.writer, &mut row, x);
         let checks = &p.checks[..early_checks(p)];
         if !x.plan.calls {
             check_row(&p.writer, checks, &mut row, x)?;

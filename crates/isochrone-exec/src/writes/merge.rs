@@ -209,6 +209,7 @@ async fn insert(
     x: &mut Exec<'_>,
 ) -> Result<bool, Error> {
     let change = Change { writer: &p.writer, event: Event::Insert, set: &[] };
+    insert::assign_row_id(&p.writer, &mut row, x);
     if x.plan.calls && !Box::pin(change.before(None, Some(&mut row), x)).await? {
         return Ok(false);
     }

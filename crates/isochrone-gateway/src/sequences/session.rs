@@ -11,7 +11,7 @@ use isochrone_catalog::relation::{AdvisoryLocks, Sequences};
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::snapshot::CatalogSnapshot;
-use isochrone_kv::BoxFuture;
+use isochrone_kv::{BoxFuture, row_ids};
 use isochrone_types::{Error, SqlState};
 
 use super::{Drawn, NodeSequences, value_of};
@@ -168,6 +168,11 @@ impl Sequences for SessionSequences {
                 m.reserved.remove(at);
             }
             let value = value_of(&descriptor, next.base, next.indexes.start)?;
+            // PL10.
+            if value >= row_ids::FIRST_LANE && m.catalog.as_ref().is_some_and(|c| c.is_row_id(sequence)) {
+                let message = format!("nextval: reached maximum value of sequence \"{}\"", descriptor.name);
+                return Err(Error::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message));
+            }
             m.current.insert(sequence, value);
             m.last = Some(sequence);
             Ok(value)

@@ -10,8 +10,11 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::sync::lock;
 use isochrone_base::{Key, KeyRange, TxnId, keyspace};
-use isochrone_placement::Access;
+use isochrone_placement::{Access, Append, Sample};
 use isochrone_shard::api::{Mode, Piece, ReadSpan};
+use isochrone_txn::coordinator::AppendSampler;
+
+use super::router::Router;
 
 /// Samples of one period.
 const SAMPLES_MAX: usize = 192;
@@ -20,6 +23,8 @@ const ZEROS_MIN: u32 = 2;
 /// Keys of one sample, and of one index in it. Further ones are left out.
 const KEYS_MAX: usize = 32;
 const KEYS_OF_AN_INDEX_MAX: usize = 3;
+/// Tables without a primary key in one sample. The rows of further ones count as any keys.
+const APPENDS_MAX: usize = 4;
 /// Keys of one request that are looked at, evenly spread.
 const LOOKED_AT_MAX: usize = 64;
 /// A longer key is cut.
@@ -30,7 +35,7 @@ const KEY_BYTES_MAX: usize = 64;
 pub(crate) struct Sampler {
     /// Beyond [`ZEROS_MIN`]. Changes under the lock.
     zeros: AtomicU32,
-    samples: Mutex<BTreeMap<TxnId, Vec<Access>>>,
+    samples: Mutex<BTreeMap<TxnId, Sample>>,
 }
 
 /// Could placement give this key another shard? A topic's partition shall not draw tables into its log.
@@ -74,8 +79,24 @@ impl Sampler {
         }
         let (step, mut samples) = (keys.len() / LOOKED_AT_MAX + 1, lock(&self.samples));
         for key in keys.step_by(step).filter(|key| is_movable(key)) {
-            add(samples.entry(txn).or_default(), key, is_committed);
+            add(&mut samples.entry(txn).or_default().keys, key, is_committed);
         }
+        self.thin_out(&mut samples);
+    }
+
+    fn note_append(&self, txn: TxnId, table: u32, number: i64, host: &[u8]) {
+        if !self.takes(txn) {
+            return;
+        }
+        let mut samples = lock(&self.samples);
+        let appends = &mut samples.entry(txn).or_default().appends;
+        if appends.len() < APPENDS_MAX && appends.iter().all(|append| append.table != table) {
+            appends.push(Append { table, number, host: host[..host.len().min(KEY_BYTES_MAX)].to_vec() });
+        }
+        self.thin_out(&mut samples);
+    }
+
+    fn thin_out(&self, samples: &mut BTreeMap<TxnId, Sample>) {
         while samples.len() > SAMPLES_MAX {
             self.zeros.fetch_add(1, Relaxed);
             samples.retain(|txn, _| self.takes(*txn));
@@ -104,10 +125,16 @@ impl Sampler {
     }
 
     /// Ends a period. Gives its samples, and the number of transactions that each stands for.
-    pub fn take(&self) -> (Vec<Vec<Access>>, u32) {
+    pub fn take(&self) -> (Vec<Sample>, u32) {
         let mut samples = lock(&self.samples);
         let zeros = self.zeros.swap(0, Relaxed);
         (std::mem::take(&mut *samples).into_values().collect(), 2u32.saturating_pow(ZEROS_MIN + zeros))
+    }
+}
+
+impl AppendSampler for Router {
+    fn note_append(&self, txn: TxnId, table: u32, number: i64, host: &[u8]) {
+        self.sampler.note_append(txn, table, number, host);
     }
 }
 
@@ -127,7 +154,7 @@ mod tests {
                     .for_each(|table| sampler.note_read(txn, &keyspace::index_prefix(table, 0)));
             }
             let (samples, each) = sampler.take();
-            assert!(samples.len() <= SAMPLES_MAX && samples.iter().all(|keys| keys.len() == 2));
+            assert!(samples.len() <= SAMPLES_MAX && samples.iter().all(|sample| sample.keys.len() == 2));
             assert!((samples.len() as u32 * each).abs_diff(count) < count / 4, "{} of {each}", samples.len());
         }
     }

@@ -1,12 +1,19 @@
-//! Regrouping, with fresh samples in each round (PL4, PL5).
+//! Regrouping, with fresh samples in each round (PL4 to PL6).
 
-use isochrone_base::{Key, keyspace};
+use std::cell::Cell;
+
+use isochrone_base::{Key, RangeSet, bank, keyspace};
 
 use super::*;
 
 const TENANTS: u64 = 72;
 const ROWS: u64 = 16;
 const ROW_BYTES: u64 = 1 << 16;
+
+/// The id of a table without a primary key.
+const HISTORY: u32 = 104;
+/// As the last key of a commit, this stands for a new row of that table.
+const APPEND: Key = Key::new();
 
 /// The keys of one commit.
 type Workload = fn(&SplitMix64) -> Vec<Key>;
@@ -39,10 +46,16 @@ fn with_a_journal(random: &SplitMix64) -> Vec<Key> {
     keys
 }
 
+fn with_an_append<const HOT: u64>(random: &SplitMix64) -> Vec<Key> {
+    [in_a_tenant::<HOT>(random), vec![APPEND]].concat()
+}
+
 struct Loaded {
     cluster: Cluster,
     random: SplitMix64,
     samples: usize,
+    /// The next value of the sequence of [`HISTORY`].
+    number: Cell<i64>,
 }
 
 impl Loaded {
@@ -59,7 +72,7 @@ impl Loaded {
             shard.at.founding_key.clone_from(&starts[at]);
             set_sticky(shard, at < 2);
         }
-        let mut loaded = Loaded { cluster, random, samples: 400 * nodes };
+        let mut loaded = Loaded { cluster, random, samples: 400 * nodes, number: Cell::new(1) };
         loaded.measure();
         loaded.cluster.settle();
         loaded
@@ -83,11 +96,13 @@ impl Loaded {
     fn costs(&self) -> (f64, Vec<f64>) {
         let (samples, mut led) = (&self.cluster.is.traffic.samples, vec![0.0; self.cluster.is.nodes.len()]);
         for sample in samples {
-            let shards = sample
-                .keys
-                .iter()
-                .map(|access| &self.shard_of(&access.key).at)
-                .map(|at| (at.shard, at.leader));
+            let appended = sample.appends.iter().map(|append| {
+                let lane = row_ids::lane_of(&self.shard_of(&append.host).at.ranges, append.table);
+                let id = row_ids::in_lane(lane.unwrap_or(row_ids::PLAIN), append.number);
+                self.shard_of(&row_ids::key(append.table, id))
+            });
+            let shards = sample.keys.iter().map(|access| self.shard_of(&access.key)).chain(appended);
+            let shards = shards.map(|shard| (shard.at.shard, shard.at.leader));
             BTreeMap::from_iter(shards)
                 .into_values()
                 .for_each(|leader| led[leader.unwrap().0 as usize - 1] += 1.0);
@@ -99,10 +114,14 @@ impl Loaded {
     /// Half of a node's work is that of a leader, and the busiest node is at its limit.
     fn round(&mut self, workload: Workload) -> bool {
         let access = |key| Access { key, tenant_bytes: Some(1), is_committed: true };
-        let sample = |_| Sample {
-            per_hour: 720,
-            age: 0,
-            keys: workload(&self.random).into_iter().map(access).collect(),
+        let sample = |_| {
+            let (mut keys, mut appends) = (workload(&self.random), Vec::new());
+            if keys.pop_if(|key| *key == APPEND).is_some() {
+                let (host, number) = (keys[0].clone(), self.number.replace(self.number.get() + 1));
+                keys.push(row_ids::key(HISTORY, number).into());
+                appends.push(Append { table: HISTORY, number, host });
+            }
+            Sample { per_hour: 720, age: 0, keys: keys.into_iter().map(access).collect(), appends }
         };
         self.cluster.is.traffic = Arc::new(Traffic::new((0..self.samples).map(sample).collect()));
         let (_, led) = self.costs();
@@ -134,19 +153,56 @@ impl Loaded {
         panic!("PL4: {:?}", plan(&self.cluster.is));
     }
 
+    /// The number of shards that have a lane of [`HISTORY`].
+    fn lanes(&self) -> usize {
+        let lanes = self.cluster.is.shards.iter().filter_map(|s| row_ids::lane_of(&s.at.ranges, HISTORY));
+        lanes.filter(|lane| *lane != row_ids::PLAIN).count()
+    }
+
+    /// Gives these keys, which no commit uses and one shard holds, a shard of their own.
+    fn split_off(&mut self, keys: KeyRange) {
+        let Cluster { is, last_id, .. } = &mut self.cluster;
+        let left = is.shards.iter_mut().find(|shard| shard.at.ranges.contains_range(&keys)).unwrap();
+        let (mut right, ranges) = (left.clone(), RangeSet::from(keys));
+        left.at.ranges = left.at.ranges.without(&ranges);
+        *last_id += 1;
+        (right.at.shard, right.at.founding_key) = (ShardId(*last_id), ranges.start().to_vec());
+        (right.at.ranges, right.boundaries) = (ranges, Vec::new());
+        is.shards.push(right);
+    }
+
+    /// Gives the shard that holds this key a zone of its own, and returns its keys.
+    fn set_zone(&mut self, key: &[u8]) -> RangeSet {
+        let (mut settings, table) =
+            (self.cluster.is.policy.settings.clone(), Target::Table(TableRef { database: 5, oid: 1 }));
+        settings.set(table, "gc.ttlseconds", Some("60")).unwrap();
+        let own = self.shard_of(key).at.ranges.clone();
+        self.cluster.is.policy = Arc::new(Policy::new(settings, &[(table, vec![own.hull()])].into()));
+        own
+    }
+
     fn explained(&self, key: &[u8]) -> String {
         explain_traffic(&self.cluster.is, self.shard_of(key).at.shard).join("\n")
     }
 }
 
+fn align_and_spread(seed: u64) {
+    let mut loaded = Loaded::new(seed, 9, &[]);
+    for workload in [in_a_tenant::<TENANTS>, in_a_tenant::<18>] {
+        let (pieces, busiest) = loaded.rest(workload);
+        assert!(pieces < 1.02 && busiest < 1.8, "seed {seed}: {pieces} {busiest}");
+    }
+}
+
 #[test]
 fn tenants_are_aligned_and_spread_and_placement_follows_the_hot_ones() {
-    for seed in 0..5 {
-        let mut loaded = Loaded::new(seed, 9, &[]);
-        for workload in [in_a_tenant::<TENANTS>, in_a_tenant::<18>] {
-            let (pieces, busiest) = loaded.rest(workload);
-            assert!(pieces < 1.02 && busiest < 1.8, "seed {seed}: {pieces} {busiest}");
-        }
+    (0..5).for_each(align_and_spread);
+}
+
+#[test]
+fn the_rules_for_tenants_are_needed() {
+    for bug in ["tenants-stay-divided", "busy-shard-stays-whole"] {
+        bank::assert_finds(bug, || align_and_spread(0));
     }
 }
 
@@ -163,10 +219,14 @@ fn one_busy_tenant_stays_whole() {
 
 #[test]
 fn unaligned_keys_share_a_shard_unless_spreading_them_gains_more() {
-    assert_eq!(Loaded::new(1, 3, &[]).rest(unaligned).0, 1.0);
+    bank::assert_finds("entangled-shards-stay-apart", || {
+        assert_eq!(Loaded::new(1, 3, &[]).rest(unaligned).0, 1.0);
+    });
     assert_eq!(Loaded::new(1, 9, &[]).rest(with_a_history).0, 1.0);
-    let (pieces, busiest) = Loaded::new(1, 9, &[]).rest(unaligned);
-    assert!(pieces > 1.8 && busiest < 3.0, "{pieces} {busiest}");
+    bank::assert_finds("merge-ignores-load", || {
+        let (pieces, busiest) = Loaded::new(1, 9, &[]).rest(unaligned);
+        assert!(pieces > 1.8 && busiest < 3.0, "{pieces} {busiest}");
+    });
 }
 
 #[test]
@@ -177,30 +237,41 @@ fn tenants_are_aligned_within_the_bound_on_size() {
 }
 
 #[test]
+fn unaligned_keys_merge_within_the_bound_on_size() {
+    bank::assert_finds("merge-ignores-size", || {
+        let mut loaded = Loaded::new(2, 3, &[("group_max_bytes", "40MB")]);
+        loaded.rest(unaligned);
+        assert!(loaded.cluster.is.shards.iter().all(|shard| shard.bytes <= Some(40 << 20)));
+    });
+}
+
+#[test]
 fn what_split_at_has_parted_in_one_index_stays_apart() {
-    let mut loaded = Loaded::new(1, 3, &[]);
-    set_sticky(&mut loaded.cluster.is.shards[6], true);
-    let boundary = loaded.cluster.is.shards[6].boundaries[0].clone();
-    assert!(loaded.rest(with_a_history).0 < 1.8);
-    let (below, above): (Vec<_>, Vec<_>) =
-        rows().filter(|row| row[..9] == boundary[..9]).partition(|row| *row < boundary);
-    let [below, above] =
-        [below, above].map(|rows| BTreeSet::from_iter(rows.iter().map(|row| loaded.shard_of(row).at.shard)));
-    assert!(below.is_disjoint(&above));
-    assert!(loaded.explained(&key(3, 200, 0)).contains("SPLIT AT has parted them"));
+    bank::assert_finds("merge-ignores-boundaries", || {
+        let mut loaded = Loaded::new(1, 3, &[]);
+        set_sticky(&mut loaded.cluster.is.shards[6], true);
+        let boundary = loaded.cluster.is.shards[6].boundaries[0].clone();
+        assert!(loaded.rest(with_a_history).0 < 1.8);
+        let (below, above): (Vec<_>, Vec<_>) =
+            rows().filter(|row| row[..9] == boundary[..9]).partition(|row| *row < boundary);
+        let [below, above] = [below, above]
+            .map(|rows| BTreeSet::from_iter(rows.iter().map(|row| loaded.shard_of(row).at.shard)));
+        assert!(below.is_disjoint(&above));
+        assert!(loaded.explained(&key(3, 200, 0)).contains("SPLIT AT has parted them"));
+    });
 }
 
 #[test]
 fn no_shard_spans_two_zones() {
-    let mut loaded = Loaded::new(1, 3, &[]);
-    let (mut settings, table) =
-        (loaded.cluster.is.policy.settings.clone(), Target::Table(TableRef { database: 5, oid: 1 }));
-    settings.set(table, "gc.ttlseconds", Some("60")).unwrap();
-    let own = loaded.cluster.is.shards[5].at.ranges.clone();
-    loaded.cluster.is.policy = Arc::new(Policy::new(settings, &[(table, vec![own.hull()])].into()));
-    assert!(loaded.rest(with_a_history).0 < 1.3);
-    assert_eq!(loaded.shard_of(own.start()).at.ranges, own);
-    assert!(loaded.explained(own.start()).contains("their zones"));
+    for bug in ["merge-ignores-zones", "pairs-stay-apart"] {
+        bank::assert_finds(bug, || {
+            let mut loaded = Loaded::new(1, 3, &[]);
+            let own = loaded.set_zone(&loaded.cluster.is.shards[5].at.founding_key.clone());
+            assert!(loaded.rest(with_a_history).0 < 1.3);
+            assert_eq!(loaded.shard_of(own.start()).at.ranges, own);
+            assert!(loaded.explained(own.start()).contains("their zones"));
+        });
+    }
 }
 
 #[test]
@@ -215,11 +286,13 @@ fn nothing_is_regrouped_when_it_is_off_at_a_light_load_or_beside_a_slow_node() {
 
 #[test]
 fn busy_notifications_leave_the_meta_range_with_the_sequences() {
-    let mut loaded = Loaded::new(1, 3, &[]);
-    loaded.rest(|_| vec![keyspace::NOTIFICATION.to_vec(), key(0, 0, 0)]);
-    let keys = keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix);
-    assert_eq!(loaded.shard_of(&keyspace::NOTIFICATION).at.ranges, keys.into_iter().collect());
-    assert!(loaded.explained(&key(0, 0, 0)).contains("never share a shard with tables"));
+    bank::assert_finds("sequences-stay-in-the-meta-range", || {
+        let mut loaded = Loaded::new(1, 3, &[]);
+        loaded.rest(|_| vec![keyspace::NOTIFICATION.to_vec(), key(0, 0, 0)]);
+        let keys = keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix);
+        assert_eq!(loaded.shard_of(&keyspace::NOTIFICATION).at.ranges, keys.into_iter().collect());
+        assert!(loaded.explained(&key(0, 0, 0)).contains("never share a shard with tables"));
+    });
 }
 
 #[test]
@@ -242,9 +315,8 @@ fn journals_of_tenants_that_begin_alike_are_left_out() {
         let keys = [(100, tenant), (keyspace::JOURNALS, &tenant[..9])]
             .map(|(table, rest)| [&index_prefix(table, 0), rest.as_bytes()].concat());
         Sample {
-            per_hour: 1,
-            age: 0,
             keys: keys.map(|key| Access { key, tenant_bytes: None, is_committed: true }).into(),
+            ..Sample::default()
         }
     };
     let traffic = Traffic::new(["customer_1", "customer_2", "supplier_1"].map(sample).into());
@@ -278,4 +350,94 @@ fn the_noise_of_few_samples_seldom_moves_a_leader() {
     loaded.samples = 200;
     let changes = (0..200).filter(|_| loaded.round(in_a_tenant::<24>)).count();
     assert!(changes <= 20, "{changes}");
+}
+
+#[test]
+fn spread_tenants_get_lanes_and_the_lanes_follow_the_hot_ones() {
+    let test = |seed| {
+        let mut loaded = Loaded::new(seed, 9, &[]);
+        for workload in [with_an_append::<TENANTS>, with_an_append::<18>] {
+            let (pieces, busiest) = loaded.rest(workload);
+            assert!(pieces < 1.02 && busiest < 1.8, "seed {seed}: {pieces} {busiest}");
+        }
+    };
+    (1..4).for_each(test);
+    bank::assert_finds("hosts-get-no-lane", || test(0));
+}
+
+#[test]
+fn a_table_gets_no_lane_while_one_shard_can_do_the_work() {
+    bank::assert_finds("appends-never-gathered", || {
+        let mut loaded = Loaded::new(1, 3, &[("split_load", "0")]);
+        assert_eq!((loaded.rest(with_an_append::<TENANTS>).0, loaded.lanes()), (1.0, 0));
+        let mut loaded = Loaded::new(1, 9, &[]);
+        assert_eq!((loaded.rest(with_an_append::<1>).0, loaded.lanes()), (1.0, 0));
+    });
+}
+
+#[test]
+fn a_busy_shard_with_a_whole_table_is_split_with_a_lane() {
+    bank::assert_finds("split-leaves-no-lane", || {
+        let (pieces, busiest) = Loaded::new(1, 3, &[]).rest(with_an_append::<TENANTS>);
+        assert!(pieces < 1.02 && busiest < 1.6, "{pieces} {busiest}");
+    });
+}
+
+#[test]
+fn commits_with_and_without_appends_make_no_rule_undo_another() {
+    fn mixed<const PERCENT: u64>(random: &SplitMix64) -> Vec<Key> {
+        match random.below(100) < PERCENT {
+            true => vec![key(0, random.below(TENANTS), random.below(ROWS)), APPEND],
+            false => in_a_tenant::<TENANTS>(random),
+        }
+    }
+    for workload in [mixed::<10>, mixed::<50>, mixed::<90>, mixed::<100>] {
+        for nodes in [3, 5] {
+            assert!(Loaded::new(3, nodes, &[]).rest(workload).0 < 1.1);
+        }
+    }
+}
+
+#[test]
+fn the_ends_of_idle_lanes_are_given_out_again() {
+    bank::assert_finds("idle-lanes-are-not-reused", || {
+        let mut loaded = Loaded::new(1, 9, &[("merge_after", "1000h")]);
+        for lane in row_ids::LANES {
+            loaded.split_off(row_ids::keys(HISTORY, lane..lane + row_ids::LANE_IDS));
+        }
+        assert!(loaded.rest(with_an_append::<TENANTS>).0 < 1.02);
+    });
+}
+
+#[test]
+fn a_table_in_another_zone_gets_no_lane() {
+    bank::assert_finds("lane-cut-for-nobody", || {
+        let mut loaded = Loaded::new(1, 3, &[]);
+        loaded.split_off(table_range(HISTORY));
+        loaded.set_zone(&table_prefix(HISTORY));
+        assert_eq!((loaded.rest(with_an_append::<TENANTS>).0, loaded.lanes()), (2.0, 0));
+        assert!(loaded.explained(&key(0, 0, 0)).contains("add rows without a primary key"));
+    });
+}
+
+#[test]
+fn a_large_shard_gives_up_its_old_rows_and_then_tenants() {
+    bank::assert_finds("old-rows-stay-in-their-lane", || {
+        let mut loaded = Loaded::new(1, 9, &[]);
+        loaded.rest(with_an_append::<TENANTS>);
+        let (host, first) = (key(0, 0, 0), loaded.number.get());
+        let before = loaded.shard_of(&host).at.ranges.clone();
+        let lane = row_ids::lane_of(&before, HISTORY).unwrap();
+        let mut split_as_large = || {
+            let is = &mut loaded.cluster.is;
+            let shard = is.shards.iter_mut().find(|shard| shard.at.ranges.contains(&host)).unwrap();
+            shard.bytes = Some(is.policy.group_bytes_max(&host));
+            loaded.cluster.memory = Memory::default();
+            loaded.round(with_an_append::<TENANTS>);
+            loaded.shard_of(&host).at.ranges.clone()
+        };
+        let rest = split_as_large();
+        assert_eq!(before.without(&rest), row_ids::keys(HISTORY, lane..lane + first).into());
+        assert!(rest.without(&split_as_large()).overlaps(&table_range(100)));
+    });
 }

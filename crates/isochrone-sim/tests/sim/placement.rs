@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use isochrone_base::bank;
 use isochrone_base::version::Speaks;
 use isochrone_sim::script::placement::{
     balance, compared_under_repeats, continents, idle_leader_dies, idle_shard_is_read, news_from,
@@ -68,6 +69,24 @@ fn a_region_is_lost() {
     assert!(matches!(ms("write"), [80..100, 200..220]), "one round trip to a quorum, one to the leader");
     assert!(matches!(ms("read, 2 s old"), [..5, ..5]), "any replica answers");
     assert!(found.resumed < Duration::from_secs(3));
+}
+
+#[test]
+fn rows_without_a_primary_key_follow_their_tenants() {
+    let found = regrouping::tenants_with_a_history(1, 4).unwrap();
+    println!("{found:?}");
+    assert!(found.entries[0] > 2.5 && found.entries[1] < 1.3, "{found:?}");
+    assert!(found.leaders >= 3 && found.is_at_rest, "{found:?}");
+}
+
+#[test]
+fn a_single_node_gives_out_no_lanes() {
+    bank::assert_finds("single-node-gets-lanes", || regrouping::history_of_a_single_node(1).unwrap());
+}
+
+#[test]
+fn ids_in_lanes_stay_unique() {
+    bank::assert_finds("restore-counts-lanes", || regrouping::rows_in_lanes(1).unwrap());
 }
 
 #[test]

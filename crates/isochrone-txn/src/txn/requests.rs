@@ -310,6 +310,10 @@ impl KvTxn for Txn {
         self.count()
     }
 
+    fn row_id(&mut self, table: u32, number: i64) -> i64 {
+        self.choose_row_id(table, number)
+    }
+
     fn takes_edit(&self, key: &[u8]) -> bool {
         self.has_version(version::EDITS) && self.cx.coordinator.client.is_remote(key)
     }

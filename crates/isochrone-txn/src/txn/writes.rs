@@ -20,6 +20,8 @@ pub(super) struct Writes {
     pub staged_bytes: usize,
     /// Its first write is an edit (R46).
     pub has_edit: bool,
+    /// The table and the lane of the last row id.
+    pub last_lane: Option<(u32, i64)>,
 }
 
 impl Writes {
@@ -89,6 +91,6 @@ impl Writes {
     }
 
     pub fn restart(&mut self) {
-        (self.buffer, self.spilled) = Default::default();
+        (self.buffer, self.spilled, self.last_lane) = Default::default();
     }
 }

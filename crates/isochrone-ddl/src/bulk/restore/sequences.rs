@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_base::bank;
 use isochrone_catalog::Names;
 use isochrone_catalog::bound::sql_of;
 use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor};
 use isochrone_gateway::database::Database;
+use isochrone_kv::row_ids;
 use isochrone_plan::definition::{Site, bound};
 use isochrone_types::{Datum, Error};
 
@@ -30,8 +32,9 @@ struct Supplier {
 pub(super) struct Sequences {
     /// By oid.
     suppliers: BTreeMap<u32, Supplier>,
-    /// Of the table being filled: the positions of columns that hold a sequence's values, and its oid.
-    columns: Vec<(usize, u32)>,
+    /// Of the table being filled: the positions of columns that hold a sequence's values, its oid, and whether
+    /// the column is the row id.
+    columns: Vec<(usize, u32, bool)>,
 }
 
 /// The sequences that a column draws from, also when rows come through a parent. True: it holds their values
@@ -68,18 +71,23 @@ impl Sequences {
                     earlier.retain(|other, _| *other == oid);
                 }
                 self.suppliers.entry(oid).or_insert(first).predecessors.extend(earlier.into_keys());
-                self.columns.extend(is_plain.then_some((at, oid)));
+                self.columns.extend(is_plain.then_some((
+                    at,
+                    oid,
+                    is.hidden && !bank::has("restore-counts-lanes"),
+                )));
             }
         }
     }
 
     pub fn note_row(&mut self, row: &[Datum]) {
-        for (at, oid) in &self.columns {
+        for (at, oid, is_row_id) in &self.columns {
             if let Some(Supplier { sequence, in_rows, .. }) = self.suppliers.get_mut(oid) {
                 // A row with the very last value is a marker, and must not exhaust the sequence.
                 let (bounds, end) =
                     (sequence.min..=sequence.max, sequence.furthest([sequence.min, sequence.max]));
-                let value = row[*at].as_i64().filter(|value| bounds.contains(value) && Some(*value) != end);
+                let value = row[*at].as_i64().map(|id| if *is_row_id { row_ids::number_of(id) } else { id });
+                let value = value.filter(|value| bounds.contains(value) && Some(*value) != end);
                 *in_rows = sequence.furthest(value.into_iter().chain(*in_rows));
             }
         }

@@ -158,6 +158,7 @@ impl<'p> Writer<'p> {
         member.writer.generated.iter().for_each(|(at, _)| row[*at] = Datum::Null);
         if let Some((at, default)) = &member.row_id {
             row[*at] = x.exprs(default, &[]).await?.swap_remove(0);
+            insert::assign_row_id(&member.writer, &mut row, x);
         }
         if x.plan.calls {
             let change = Change { writer: &member.writer, event: Event::Insert, set: &[] };

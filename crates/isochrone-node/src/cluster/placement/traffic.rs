@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::sync::lock;
-use isochrone_base::{NodeId, version};
+use isochrone_base::{NodeId, bank, version};
 use isochrone_env::processor::Reading;
 use isochrone_kv::Error;
-use isochrone_placement::{Access, Processor, Sample, Survey, Traffic};
+use isochrone_placement::{Access, Append, Processor, Sample, Survey, Traffic};
 
 use crate::cluster::background::tried;
 use crate::cluster::calls::Call;
@@ -61,16 +61,20 @@ impl Cluster {
     pub(in crate::cluster) fn end_period(&self) {
         let (mut samples, each) = self.router.sampler.take();
         if let Some(gateway) = self.liveness.gateway() {
-            for access in samples.iter_mut().flatten() {
+            for access in samples.iter_mut().flat_map(|sample| &mut sample.keys) {
                 access.tenant_bytes = gateway.first_column_bytes(&access.key).map(|bytes| bytes as u64);
             }
+        }
+        // A single node gets no lanes, so that its rows keep their order (PL7).
+        if self.live().len() < 2 && !bank::has("single-node-gets-lanes") {
+            samples.iter_mut().for_each(|sample| sample.appends.clear());
         }
         let per_hour = each.saturating_mul(3_600 / (PERIOD.as_secs() as u32 * u32::from(PERIODS)));
         let reading = self.placing.read_processor.and_then(|read| read());
         let mut recent = lock(&self.placing.recent);
         recent.samples.iter_mut().for_each(|sample| sample.age += 1);
         recent.samples.retain(|sample| sample.age < PERIODS);
-        recent.samples.extend(samples.into_iter().map(|keys| Sample { per_hour, age: 0, keys }));
+        recent.samples.extend(samples.into_iter().map(|sample| Sample { per_hour, ..sample }));
         recent.readings.extend(reading.map(|reading| (self.env.clock.monotonic_ns(), reading)));
         if recent.readings.len() > usize::from(PERIODS) {
             recent.readings.pop_front();
@@ -109,15 +113,28 @@ impl Message for Access {
     }
 }
 
+impl Message for Append {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.table.into());
+        put_u64(out, self.number.cast_unsigned());
+        put_bytes(out, &self.host);
+    }
+
+    fn take(r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Append { table: r.u32()?, number: r.u64()?.cast_signed(), host: r.key()? })
+    }
+}
+
 impl Message for Sample {
     fn put(&self, out: &mut Vec<u8>) {
         put_u64(out, self.per_hour.into());
         out.push(self.age);
         self.keys.put(out);
+        self.appends.put(out);
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Sample { per_hour: r.u32()?, age: r.u8()?, keys: Vec::take(r)? })
+        Ok(Sample { per_hour: r.u32()?, age: r.u8()?, keys: Vec::take(r)?, appends: Vec::take(r)? })
     }
 }
 

@@ -1,0 +1,21 @@
+//! This crate's part of the bug bank ([`isochrone_base::bank`]).
+
+isochrone_base::bugs! {
+    "entangled-shards-stay-apart" [PL6] "shards whose commits combine any rows do not become one";
+    "tenants-stay-divided" [PL6] "the rows of a tenant are not brought into one shard";
+    "pairs-stay-apart" [PL6] "two shards that mostly commit together merge only if all their partners can";
+    "busy-shard-stays-whole" [PL6] "a grouped shard is not split when its leader lacks processor time";
+    "sequences-stay-in-the-meta-range" [PL6] "busy sequences and notifications do not get their own shard";
+    "merge-ignores-size" [PL4] "a merge makes a shard that is too large";
+    "merge-ignores-load" [PL4 PL6] "a merge makes a shard with too much work for one node";
+    "merge-ignores-zones" [PL5] "a merge joins two zones";
+    "merge-ignores-boundaries" [PL5] "a merge joins keys that SPLIT AT has parted";
+    "appends-never-gathered" [PL6] "a table gets lanes although one shard could do all the work";
+    "split-leaves-no-lane" [PL4] "one side of a split has no lane, and so is merged again";
+    "hosts-get-no-lane" [PL6] "shards that are kept apart go on appending to the end of a table";
+    "idle-lanes-are-not-reused" [PL6] "lanes run out, because shards keep them without appending";
+    "lane-cut-for-nobody" [PL4] "lanes are split off for a shard that cannot merge with them";
+    "old-rows-stay-in-their-lane" [PL6] "a shard that its lane has filled is split between tenants";
+    "lanes-of-a-whole-table-are-used" [PL7] "a table that is not spread gets ids in a lane";
+    "number-overflows-its-lane" [PL10] "a high number gives an id of the next lane";
+}
