@@ -52,6 +52,7 @@ isochrone_base::bugs! {
     "dead-supporters-listed" [LV12] "dead nodes count as gateways while the meta range is out";
     "upgrade-finished-early" [SIM7 SIM4] "a cluster version is raised although some nodes do not speak it";
     "merge-not-flushed" [SIM31] "a merge commits before every replica holds the frozen half durably";
+    "frozen-group-must-be-awake" [SIM6] "a sole replica stays although its shard was merged elsewhere";
     "former-member-merges" [SIM31]
         "a replica that returns applies a merge from the time when it was no member";
     "old-copy-trusted" [SIM31] "a node votes with an old copy of its data directory";

@@ -91,7 +91,7 @@ impl Shard {
         let is_indexed = g.changes.as_ref().is_some_and(|index| !index.is_empty());
         if !((g.term != 0 && has_work)
             || is_indexed
-            || r.is_frozen()
+            || (r.is_frozen() && !isochrone_base::bank::has("frozen-follower-rests"))
             || g.left
             || (g.term == 0 && g.following.served)
             || g.checkpoint.is_some())

@@ -50,6 +50,7 @@ isochrone_base::bugs! {
     "staged-ignores-reads" [T5 T6 SIM3 SIM5 CH5 CH6]
         "a staged piece gets its timestamp without a look at who has read its rows";
     "frozen-shard-applies" [SIM1 SIM2 SIM7 SIM14 SIM6 T1] "the right half of a merge serves and writes on";
+    "frozen-follower-rests" [SIM6] "a hibernating follower stays although its shard was merged elsewhere";
     "merge-forgets-reads" [SIM30] "a merge keeps the read limit and timestamp cache of its left half only";
     "merge-loses-records" [T1 T3 T9 T10 SIM0 SIM2 SIM3 SIM7] "a merge drops the records of its right half";
     "merge-loses-prepares" [T1 T2] "a merge drops the prepared pieces of its right half";

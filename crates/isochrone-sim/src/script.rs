@@ -27,6 +27,7 @@ pub mod edits;
 pub mod entries;
 pub mod exclusion;
 mod filter;
+pub mod frozen;
 pub mod half_failures;
 pub mod hubs;
 pub mod index_reads;

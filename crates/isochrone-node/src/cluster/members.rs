@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
-use isochrone_base::{LogIndex, Members, NodeId, ShardId, Term};
+use isochrone_base::{LogIndex, Members, NodeId, ShardId, Term, bank};
 use isochrone_consensus::Step;
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, current};
@@ -136,13 +136,16 @@ impl Cluster {
         shards.retain_missing(&mut unclear);
         let is_frozen =
             |shard| shards.get(shard).is_some_and(|s| matches!(s.meta().merge, Some((MergeStep::Freeze, _))));
-        for (shard, g) in self.groups.status_of_awake().await.map_err(ended)? {
+        let awake = self.groups.status_of_awake().await.map_err(ended)?;
+        for (shard, g) in &awake {
             let belongs = g.leading || (g.leader.is_some() && g.members.contains(me));
-            unclear.extend((!belongs || is_frozen(shard)).then_some(shard));
+            unclear.extend((!belongs).then_some(*shard));
         }
         // A frozen shard may have moved away before its merge was committed. Its group is not awake if it
         // hibernates or has one member, but its replicas stay active.
-        unclear.extend(shards.active().iter().map(|shard| shard.id()).filter(|shard| is_frozen(*shard)));
+        let frozen = shards.active().into_iter().map(|shard| shard.id()).filter(|shard| is_frozen(*shard));
+        let must_be_awake = bank::has("frozen-group-must-be-awake");
+        unclear.extend(frozen.filter(|shard| !must_be_awake || awake.contains_key(shard)));
         unclear.sort_unstable();
         unclear.dedup();
         unclear.retain(|shard| shards.pinned_by(*shard).is_none());

@@ -4,9 +4,9 @@ use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
 use crate::script::{
-    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, half_failures,
-    hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races, reclaims, sequences,
-    sessions, slots, topics, upgrades, write_skew,
+    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, frozen,
+    half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races,
+    reclaims, sequences, sessions, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -56,6 +56,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("late-disk-stops-the-loop", half_failures::commits_without_the_leaders_sync),
     ("flush-overtakes-the-log", half_failures::commits_without_the_leaders_sync),
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
+    ("frozen-group-must-be-awake", frozen::sole_leader),
+    ("frozen-follower-rests", frozen::hibernating_followers),
     ("lease-does-not-end", races::paused_leader),
     ("clock-sleeps", races::sleeping_leader),
     ("lease-is-never-extended", leases::meta_range_stalls),
