@@ -18,6 +18,7 @@ mod allocator;
 pub mod bugs;
 mod components;
 mod cuts;
+mod halving;
 mod leaders;
 mod locality;
 mod memory;
@@ -32,6 +33,7 @@ mod tests;
 mod traffic;
 
 pub use allocator::{Merge, Plan, explain, plan};
+pub use halving::{Halving, Halvings};
 pub use locality::{Constraints, Locality};
 pub use memory::Memory;
 pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone};

@@ -43,6 +43,7 @@ pub mod races;
 pub mod reclaims;
 pub mod registers;
 pub mod regrouping;
+pub mod repairs;
 pub mod round_trips;
 pub mod sequences;
 pub mod sessions;

@@ -48,7 +48,8 @@ pub(super) enum Call {
     /// Answer: your samples of transactions, and your processor time. This and the next two are of cluster
     /// version 4.
     Traffic,
-    /// Part these keys from the others of their shard, which you lead, if it still has this epoch.
+    /// Part these keys from the others of their shard, which you lead, if it still has this epoch. With all
+    /// its keys: halve it, if it is too large for a repair.
     SplitOff(RangeSet, u64),
     /// Flush your engine, because a merge is about to wait for that.
     Flush,

@@ -6,7 +6,7 @@ use isochrone_base::version::NEWEST;
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, frozen,
     half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races,
-    reclaims, sequences, sessions, slots, topics, upgrades, write_skew,
+    reclaims, repairs, sequences, sessions, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -58,6 +58,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
     ("frozen-group-must-be-awake", frozen::sole_leader),
     ("frozen-follower-rests", frozen::hibernating_followers),
+    ("repair-copies-a-whole-group", repairs::node_is_lost::<false>),
+    ("repair-parts-tenants", repairs::node_is_lost::<true>),
     ("lease-does-not-end", races::paused_leader),
     ("clock-sleeps", races::sleeping_leader),
     ("lease-is-never-extended", leases::meta_range_stalls),

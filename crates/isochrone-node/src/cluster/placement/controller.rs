@@ -7,10 +7,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, join4};
+use futures_util::future::{join, join_all, join5};
 use isochrone_base::{Members, NodeId};
 use isochrone_kv::Error;
-use isochrone_placement::{Descriptor, Health, Intent, Memory, Plan, Survey, plan};
+use isochrone_placement::{Descriptor, Halvings, Health, Intent, Memory, Plan, Survey, plan};
 
 use super::reshape::count_split;
 use super::traffic::{Gathered, PERIOD};
@@ -25,6 +25,14 @@ const BUSY_PAUSE: Duration = Duration::from_millis(100);
 const SHARDS_PER_SECOND: usize = 250;
 /// A move that takes longer makes room for others, and is planned anew.
 const TARGET_AGE_MAX: Duration = Duration::from_secs(3_600);
+
+/// What is kept between rounds.
+#[derive(Default)]
+struct Kept {
+    memory: Memory,
+    traffic: Option<Gathered>,
+    halvings: Halvings,
+}
 
 fn drop_ended_targets(survey: &mut Survey) {
     let is_complete = survey.is_complete();
@@ -52,7 +60,7 @@ fn emptied(survey: &Survey) -> Vec<NodeId> {
 
 impl Cluster {
     pub(in crate::cluster) async fn control(&self) {
-        let (mut memory, mut traffic, mut seconds) = (Memory::default(), None, 1);
+        let (mut kept, mut seconds) = (Kept::default(), 1);
         loop {
             let world = || (self.fit_others(), self.placing.known());
             let before = world();
@@ -62,19 +70,15 @@ impl Cluster {
                 seconds -= 1;
             }
             if self.local.shards().get(META_SHARD).is_some_and(|s| s.leads()) {
-                seconds = tried("placement", self.control_once(&mut memory, &mut traffic).await).unwrap_or(1);
+                seconds = tried("placement", self.control_once(&mut kept).await).unwrap_or(1);
             } else {
-                (memory, traffic, seconds) = (Memory::default(), None, 1);
+                (kept, seconds) = (Kept::default(), 1);
             }
         }
     }
 
     /// Answers in how many seconds the next round is due.
-    async fn control_once(
-        &self,
-        memory: &mut Memory,
-        traffic: &mut Option<Gathered>,
-    ) -> Result<usize, Error> {
+    async fn control_once(&self, Kept { memory, traffic, halvings }: &mut Kept) -> Result<usize, Error> {
         if !self.places() {
             self.follow_common_target().await?;
         }
@@ -89,7 +93,8 @@ impl Cluster {
         drop_ended_targets(&mut survey);
         memory.steady(&mut survey);
         let planned = crate::blocking(move || (plan(&survey), survey)).await;
-        let (plan, mut survey) = planned.map_err(Error::Internal)?;
+        let (mut plan, mut survey) = planned.map_err(Error::Internal)?;
+        let to_halve = halvings.revise(&survey, &mut plan);
         memory.note(&plan, survey.now);
         let Plan { moves, merges, splits, transfers } = plan;
         for (shard, target) in moves {
@@ -128,8 +133,12 @@ impl Cluster {
             tracing::info!(%shard, %from, %to, "a leadership moves");
             self.move_leader(shard, from, to)
         });
-        let (steps, merges, splits, transfers) =
-            join4(join_all(steps), join_all(merges), join_all(splits), join_all(transfers)).await;
+        let halved = join_all(to_halve.iter().map(|halving| self.halve(halving)));
+        let (mut steps, halved, merges, splits, transfers) =
+            join5(join_all(steps), halved, join_all(merges), join_all(splits), join_all(transfers)).await;
+        for (halving, result) in to_halve.iter().zip(halved) {
+            steps.push(result.inspect(|()| halvings.note_done(&halving.shard)));
+        }
         let is_busy = steps.iter().any(Result::is_ok);
         let done = steps.len() + merges.len() + splits.len() + transfers.len();
         for result in steps.into_iter().chain(merges).chain(splits).chain(transfers) {

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use isochrone_base::{Key, RangeSet, ShardId, bank, keyspace, version};
+use isochrone_base::{Key, KeyRange, RangeSet, ShardId, bank, keyspace, version};
 use isochrone_kv::{Error, KvStore, Lock};
 use isochrone_net::BoxFuture;
-use isochrone_placement::{Descriptor, Locality, Merge, Policy};
+use isochrone_placement::{Descriptor, Halving, Locality, Merge, Policy};
 use isochrone_shard::api::Error as ShardError;
 use isochrone_shard::lifecycle::merge::{MergeId, MergeStep};
 use isochrone_shard::{Admin, Cut, Shard, ShardMeta};
@@ -81,12 +81,35 @@ impl Cluster {
         Box::pin(async move { self.order(leader, &Call::SplitOff(keys, shard.epoch), STEP_WAIT_MAX).await })
     }
 
-    pub(in crate::cluster) async fn split_off_here(&self, keys: RangeSet, epoch: u64) -> Result<(), Error> {
-        let shard = self.local.shards().of_key(keys.start());
-        if !self.version().has(version::RANGE_SETS) || shard.is_none_or(|shard| shard.meta().epoch != epoch) {
-            return Err(Error::Unavailable("the shard has changed".into()));
+    /// The same before a repair. The leader may have to read the whole shard.
+    pub(super) async fn halve(&self, Halving { shard, keys }: &Halving) -> Result<(), Error> {
+        let leader = shard.leader.unwrap_or(self.identity.node);
+        self.order::<()>(leader, &Call::SplitOff(keys.clone(), shard.epoch), WORK_WAIT_MAX).await?;
+        if *keys != shard.ranges {
+            count_split(shard.shard, "repair");
         }
-        self.split_here(Cut::Around(keys)).await
+        Ok(())
+    }
+
+    /// With all keys of a shard, it is measured, and halved if it is too large for a repair ([`Halving`]).
+    pub(in crate::cluster) async fn split_off_here(&self, keys: RangeSet, epoch: u64) -> Result<(), Error> {
+        let unchanged = || {
+            let shard = self.local.shards().of_key(keys.start());
+            let shard = shard.filter(|s| self.version().has(version::RANGE_SETS) && s.meta().epoch == epoch);
+            shard.ok_or_else(|| Error::Unavailable("the shard has changed".into()))
+        };
+        let shard = unchanged()?;
+        if shard.meta().ranges != keys {
+            return self.split_here(Cut::Around(keys)).await;
+        }
+        let policy = self.policy().await?;
+        let (bytes, middle) = on_disk(move || shard.measure()).await?;
+        let id = unchanged()?.id();
+        if let Some(middle) = middle.filter(|_| Halving::is_needed(&policy, &keys, bytes)) {
+            self.split_here(Cut::Around(keys.within(&KeyRange::from_key(middle)))).await?;
+            count_split(id, "repair");
+        }
+        Ok(())
     }
 
     async fn split_here(&self, cut: Cut) -> Result<(), Error> {
