@@ -38,6 +38,8 @@ isochrone_base::bugs! {
     "slowness-is-absolute" [HF4] "a node counts as slow although its peers are as slow";
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";
+    "news-spread-a-bad-clock" [CK5] "the news of a node that is out of service raise the others' clocks";
+    "lease-spreads-a-bad-clock" [CK5] "a node that is out of service renews its lease with a time ahead";
     "lease-is-never-extended" [LV9] "all gateways stop when the meta range stalls";
     "minority-extends-a-lease" [LV4] "a node extends its lease by its own promise";
     "reader-ignores-extensions" [LV5] "a lease counts as over when its record has expired";

@@ -17,6 +17,9 @@
 //!        leaps: it stays ahead of the clocks, or behind them, by what they were set. All nodes take the lead of the one that is
 //!        furthest ahead, so that their times differ as their clocks do. What the logs hold counts as well: after a full stop
 //!        time goes on from there.
+//!   CK5  The news of a node that is out of service raise no clock, and it writes no lease while its time is
+//!        ahead. A clock that it had raised to the limit of what is accepted would in turn be refused by
+//!        healthy nodes whose clocks are slower.
 //!
 //! Why that is enough: no rule of the commit protocol but R5, R23 and R24 trusts a clock, so a bad one costs freshness or
 //! availability. In the time until it is noticed a clock that leaps is not followed (H6) but allowed for (H8), and a clock that was wrong from the
@@ -42,8 +45,8 @@ use isochrone_env::clocks::UNBOUNDED_US;
 use isochrone_env::{Clock, ClockState};
 use isochrone_kv::ClockInfo;
 
-use super::OFFSET_MAX;
 use super::message::News;
+use super::{OFFSET_MAX, UNCERTAINTY};
 
 /// A measurement counts for this long.
 const COUNTS_FOR_NS: u64 = 3_000_000_000;
@@ -232,6 +235,22 @@ impl Clocks {
         if self.clock.is_set() && bound > self.clock.physical().plus_micros(SEEN_AHEAD_MAX_US) {
             self.clock.update(bound);
         }
+    }
+
+    /// CK5: is this node out of service, with a time that is ahead of a serving node's? A leap alone does not
+    /// bring that about (H6).
+    pub(crate) fn is_ahead(&self) -> bool {
+        let (shown_us, ahead_us) = (self.clock.wall_shown_us(), self.clock.ahead_us());
+        let is_behind =
+            |m: &Measured| ahead_us > m.lead_here(shown_us).saturating_add_unsigned(OFFSET_MAX_US);
+        self.is_out() && self.lock().measured.values().any(|m| !m.out && is_behind(m))
+    }
+
+    /// CK5. A timestamp that is too far ahead is not ignored: the news are refused for it.
+    pub(crate) fn ignores_time_of(&self, peer: &News) -> bool {
+        peer.out_of_service
+            && peer.now <= self.clock.physical().plus_micros(UNCERTAINTY.as_micros() as u64)
+            && !bank::has("news-spread-a-bad-clock")
     }
 
     /// A peer has answered a call; by the monotonic clock. To be told at once.
@@ -500,6 +519,19 @@ mod tests {
             two.round(0);
             assert_eq!(two.clocks.fault(), None);
         }
+    }
+
+    #[test]
+    fn only_a_clock_that_is_followed_puts_time_ahead() {
+        let after = |steps_us: &[i64]| {
+            let mut two = Two::new(false);
+            steps_us.iter().for_each(|off_us| two.round(*off_us));
+            (two.clocks.is_out(), two.clocks.is_ahead())
+        };
+        assert_eq!(after(&[0, 170_000]), (false, false));
+        assert_eq!(after(&[0, 170_000, 340_000]), (true, true));
+        assert_eq!(after(&[0, -170_000, -340_000]), (true, false));
+        assert_eq!(after(&[0, 340_000]), (true, false), "a leap");
     }
 
     #[test]

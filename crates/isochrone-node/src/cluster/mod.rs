@@ -342,7 +342,9 @@ impl Cluster {
     /// Takes in a peer's news: it is there, and where it saw others. `speaks`: as it said when it called.
     fn hear(&self, news: News, speaks: Option<Speaks>) -> Result<(), String> {
         self.hear_version(&news)?;
-        hear_clock(&self.clock, news.now)?;
+        if !self.clocks.ignores_time_of(&news) {
+            hear_clock(&self.clock, news.now)?;
+        }
         let known: BTreeMap<NodeId, String> =
             self.network.peers().into_iter().map(|p| (p.node, p.address)).collect();
         for peer in news.peers.iter().filter(|p| p.node != self.identity.node && p.node.0 != 0) {

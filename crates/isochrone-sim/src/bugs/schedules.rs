@@ -56,6 +56,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("late-disk-stops-the-loop", half_failures::commits_without_the_leaders_sync),
     ("flush-overtakes-the-log", half_failures::commits_without_the_leaders_sync),
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
+    ("news-spread-a-bad-clock", clock_steps::clock_just_out_of_bounds),
+    ("lease-spreads-a-bad-clock", clock_steps::clock_just_out_of_bounds),
     ("frozen-group-must-be-awake", frozen::sole_leader),
     ("frozen-follower-rests", frozen::hibernating_followers),
     ("repair-copies-a-whole-group", repairs::node_is_lost::<false>),

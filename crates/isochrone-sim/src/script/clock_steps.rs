@@ -1,4 +1,4 @@
-//! A clock that runs fast, and that a time daemon keeps within its bound by small backward steps (H9).
+//! Clocks that make steps which are too small for leaps, and so are followed (H9).
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use isochrone_base::NodeId;
 use isochrone_kv::TxnOptions;
 
 use super::{Stage, account_key};
+use crate::SETTLE_MAX;
 use crate::life::EPOCH_US;
 
 const WRITER: NodeId = NodeId(1);
@@ -17,7 +18,8 @@ const STEPS: u32 = 12;
 /// For this long before the write the reader hears no timestamp, so it has only its own clock.
 const UNINFORMED: Duration = Duration::from_millis(600);
 
-/// A commit at the node with that clock must be seen by a read that begins afterwards on another node.
+/// A clock runs fast, and a time daemon keeps it within its bound. A commit at its node must be seen by a
+/// read that begins afterwards on another node.
 pub fn read_after_small_steps(seed: u64) -> Result<(), String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     stage.place(&[(account_key(0), WRITER)])?;
@@ -36,5 +38,40 @@ pub fn read_after_small_steps(seed: u64) -> Result<(), String> {
     match stage.timed(READER, TxnOptions::default(), account_key(0), None)?.1 {
         Some(2) => Ok(()),
         other => Err(format!("CH6: 2 was acknowledged before the read began, and {other:?} is read")),
+    }
+}
+
+/// A clock gets so far ahead that its node is out of service, but not so far that its messages are refused.
+pub fn clock_just_out_of_bounds(seed: u64) -> Result<(), String> {
+    const GOOD: [NodeId; 2] = [NodeId(1), NodeId(2)];
+    const BAD: NodeId = NodeId(3);
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    let shards = stage.balanced()?.shards;
+    stage.place(&Vec::from_iter(shards.into_iter().map(|shard| (shard.at.founding_key, GOOD[0]))))?;
+    let bad = stage.node(BAD).ok_or("a node is down")?.clone();
+    for off_us in [170_000, 340_000] {
+        stage.world.skew(BAD).set_for(EPOCH_US + stage.now().as_micros() as u64, off_us, SETTLE_MAX);
+        bad.clock.now();
+    }
+    stage.until(SETTLE_MAX, "the node is out of service", |_| bad.cluster.clocks().is_out())?;
+    // What it has spread before it could know is past by then.
+    stage.wait(Duration::from_millis(400))?;
+    let end = stage.now() + Duration::from_secs(10);
+    while stage.now() < end {
+        // Any work of the node may take a timestamp.
+        bad.clock.now();
+        stage.step()?;
+        for node in GOOD {
+            let clock = &stage.node(node).ok_or("a node is down")?.clock;
+            if let ahead_ms @ 200.. = clock.last().micros().saturating_sub(clock.physical().micros()) / 1_000
+            {
+                return Err(format!("CK5: the clock of node {node} was driven {ahead_ms} ms ahead"));
+            }
+        }
+    }
+    let peers = stage.node(GOOD[0]).map(|node| (node.cluster.live(), node.cluster.peers()));
+    match peers.is_some_and(|(live, peers)| live.contains(&BAD) && peers[&BAD].news.out_of_service) {
+        true => Ok(()),
+        false => Err("the others do not know that the node is there, and out of service".into()),
     }
 }

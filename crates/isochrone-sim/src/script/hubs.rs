@@ -250,7 +250,11 @@ fn idle_region(seed: u64, nodes: u32) -> Result<Stage, String> {
 /// The hub's clock runs away, in steps that are too small for leaps (H6).
 pub fn hub_with_a_bad_clock(seed: u64) -> Result<(), String> {
     let mut stage = idle_region(seed, HUB.0)?;
-    // So far that its news stay refused. They would carry its last timestamp, and warn the gateway.
+    // As a leader it would log a read limit, and the cluster's time would go on from there (CK4).
+    let shards = stage.survey()?.shards.into_iter();
+    stage.place(&Vec::from_iter(shards.map(|shard| (shard.at.founding_key, shard.at.members.voters[0]))))?;
+    stage.collect_promises()?;
+    // So far that its news stay refused. They would warn the gateway.
     for step in 1..=15 {
         stage.world.skew(HUB).set_for(EPOCH_US + stage.now().as_micros() as u64, step * 200_000, 60_000 * MS);
         stage.node(HUB).ok_or("a node is down")?.clock.now();
