@@ -12,6 +12,7 @@ isochrone_base::bugs! {
         "old and new voters part while a lease of the old ones is left";
     "sole-voter-keeps-its-lease" [SIM11 CH5 CH6]
         "the endless lease of a group of one outlasts the arrival of other voters";
+    "deposed-leader-votes" [L1] "a leader that has stepped down votes while its lease lasts";
     "followers-not-woken" [SIM8] "followers go on hibernating when their leader's node is silent";
     "appends-merged-across-shards" [SIM12 SIM14 SIM7]
         "an append is merged into that of another shard whose log ends at the same place";

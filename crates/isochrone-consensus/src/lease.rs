@@ -11,7 +11,8 @@
 //!
 //! Invariants
 //!   L1  A node that answered a heartbeat votes for nobody, itself included, until its promise is over: so a new
-//!       leader's quorum shares a node with the lease's quorum only when the lease is over. The one exception is an
+//!       leader's quorum shares a node with the lease's quorum only when the lease is over. The leader is part
+//!       of that quorum, so it keeps the same promise if it steps down early. The one exception is an
 //!       election that the leader asked for by a transfer; it gives up its lease first, and takes none in that term
 //!       again (a transfer that fails ends with the leader electing itself in a new term).
 //!   L2  A promise survives the replica's being replaced (a blank one by a split's). It does not survive the process:

@@ -217,9 +217,15 @@ pub trait StateMachine: Send + Sync {
     fn role(&self, shard: ShardId, role: Role);
 
     /// Reads may be served until this moment of the monotonic clock, as long as the shard is led here in this term.
-    /// Single voter: `u64::MAX`, right after the role. 0: the lease is given up, before a transfer; every read that
+    /// Single voter: `u64::MAX`, right after the role. 0: the lease is given up; every read that
     /// looks again after this call must not be answered.
     fn lease(&self, shard: ShardId, term: Term, until_ns: u64);
+
+    /// As [`StateMachine::lease`] with 0. False refuses the transfer: other nodes still rely on the lease.
+    fn give_up_lease(&self, shard: ShardId, term: Term) -> bool {
+        self.lease(shard, term, 0);
+        true
+    }
 
     /// A snapshot of everything applied so far, for a follower.
     fn snapshot(&self, shard: ShardId) -> Result<Box<dyn SnapshotSource>, String>;

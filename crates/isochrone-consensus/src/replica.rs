@@ -472,6 +472,9 @@ impl Replica {
             return;
         }
         if let Some(until) = self.lease.ack(from, stamp, env.me(), members, env.now, &env.terms) {
+            if !bank::has("deposed-leader-votes") {
+                self.promised_until = self.promised_until.max(until); // L1
+            }
             env.shared.machine.lease(self.shard, term, until);
         }
     }

@@ -32,10 +32,11 @@ impl Replica {
             "that node has no vote in the shard"
         } else if !self.is_active(to, env) {
             "that node was not heard of lately"
+        } else if !env.shared.machine.give_up_lease(self.shard, term) {
+            "followers still read under the shard's lease"
         } else {
             self.wake();
             self.lease = Lease::default();
-            env.shared.machine.lease(self.shard, term, 0);
             self.transfer = Some(Transfer { to, term, ticks: 0, reply });
             self.raft.transfer_leader(to);
             return;

@@ -87,6 +87,26 @@ fn l3_a_late_rejection_does_not_break_a_promise() {
 }
 
 #[test]
+fn l1_a_deposed_leader_votes_only_when_its_lease_is_over() {
+    isochrone_base::bank::assert_finds("deposed-leader-votes", || {
+        let mut t = Trio::new(3);
+        let leader = t.leader();
+        t.for_ms(2_000);
+        let (me, other) = (leader as u64 + 1, (leader as u64 + 1) % 3 + 1);
+        let node = &mut t.nodes[leader];
+        let (term, lease) = (node.leads().unwrap(), node.lease());
+        node.hear(from(other, me, MessageType::MsgAppendResponse, term + 1));
+        assert_eq!(node.leads(), None);
+        let mut ask = from(other, me, MessageType::MsgRequestVote, term + 1);
+        (ask.index, ask.log_term) = (99, term);
+        node.now = lease - 1;
+        assert!(node.hear(ask.clone()).is_empty(), "followers may still read under its lease");
+        node.now = lease;
+        assert_eq!(node.hear(ask).len(), 1);
+    });
+}
+
+#[test]
 fn l3_only_the_leaders_own_request_goes_before_a_promise() {
     let mut node = Node::open(NodeId(1), &VOTERS, Arc::default(), INIT_INDEX, 3);
     let mut heartbeat = from(2, 1, MessageType::MsgHeartbeat, 6);
