@@ -1,4 +1,4 @@
-//! Read leases (GR3 to GR7) as a model of their own: one key, its leaders, and one holder whose replica lags.
+//! Read leases (GR4 to GR7) as a model of their own: one key, its leaders, and one holder whose replica lags.
 //!
 //! Three things must hold:
 //!
@@ -21,11 +21,9 @@ const LIMIT_MAX: u8 = 2;
 /// A way to get it wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mistake {
-    /// The holder applies a lease to keys that a merge has brought since (GR3).
-    EpochIgnored,
     /// A lease is given while a write is in flight (GR4).
     ProposalIgnored,
-    /// A lease is given while a piece is prepared (GR4).
+    /// The holder reads past a prepare, which a merge may have brought (F4).
     PrepareIgnored,
     /// A lease is given while a piece is staged (GR4).
     StagedIgnored,
@@ -35,8 +33,8 @@ pub enum Mistake {
     BoundAboveLimit,
     /// The holder reads above the bound (GR4).
     ReadsAboveBound,
-    /// The holder reads below the highest write (GR4).
-    ReadsBelowHighestWrite,
+    /// The holder reads below a version in the reader's window (F4).
+    WindowIgnored,
     /// A write waits only until the revocation is sent (GR5).
     WriterDoesNotWait,
     /// The holder's highest read does not go into the cache (GR5).
@@ -182,20 +180,16 @@ struct Request {
     is_valid: bool,
 }
 
-/// A lease as the holder gets it.
+/// A lease as the holder gets it. It also covers the keys of its index that a merge brings later.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Lease {
-    from: u8,
     bound: u8,
-    /// It was given while the key was in the shard.
-    has_key: bool,
 }
 
 /// A lease as the leader remembers it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Record {
     bound: u8,
-    has_key: bool,
     /// The holder's present process asked for it.
     is_of_process: bool,
     is_revoked: bool,
@@ -243,7 +237,7 @@ impl State {
     fn evaluate(&self, step: Step, mistake: Option<Mistake>) -> Option<Row> {
         (self.proposal.is_none() && matches!(self.role, Role::Serving | Role::Splitting)).then_some(())?;
         let may_latch = self.record.is_none_or(|record| {
-            !record.has_key || (record.is_revoked && mistake == Some(Mistake::WriterDoesNotWait))
+            self.is_apart || (record.is_revoked && mistake == Some(Mistake::WriterDoesNotWait))
         });
         let p = self.cache.max(self.row.at(TS_MAX)) + 1;
         let with = |piece| (p <= TS_MAX).then_some(Row { piece, ..self.row });
@@ -266,23 +260,19 @@ impl State {
             Role::Released => is(Mistake::GivenAfterRelease),
             Role::Splitting => is(Mistake::GivenDuringSplit),
         };
-        let is_resolved = match self.row.piece {
-            Piece::None => true,
-            Piece::Staged => is(Mistake::StagedIgnored),
-            Piece::Prepared(_) => is(Mistake::PrepareIgnored),
-        };
+        let is_unstaged = self.row.piece != Piece::Staged || is(Mistake::StagedIgnored);
         let is_idle = self.proposal.is_none() || is(Mistake::ProposalIgnored);
         let is_level = is_level || is(Mistake::LagIgnored);
         let may_renew = self.record.is_none_or(|old| {
             (!old.is_revoked || is(Mistake::RenewedWhileRevoked))
                 && (old.is_of_process == is_of_process || is(Mistake::RestartedHolderRenews))
         });
-        (is_serving && is_resolved && is_idle && is_level && may_renew).then_some(())?;
-        let (bound, has_key) = (self.limit + u8::from(is(Mistake::BoundAboveLimit)), !self.is_apart);
+        (is_serving && may_renew && (self.is_apart || is_unstaged && is_idle && is_level)).then_some(())?;
+        let bound = self.limit + u8::from(is(Mistake::BoundAboveLimit));
         let is_revoked = self.record.is_some_and(|old| old.is_revoked);
-        self.record = Some(Record { bound, has_key, is_of_process, is_revoked });
+        self.record = Some(Record { bound, is_of_process, is_revoked });
         if is_valid {
-            self.given = Some(Lease { from: self.row.at(TS_MAX), bound, has_key });
+            self.given = Some(Lease { bound });
         }
         Some(())
     }
@@ -290,8 +280,9 @@ impl State {
     fn serve(&mut self, ts: u8, mistake: Option<Mistake>) -> Option<()> {
         let is = |m| mistake == Some(m);
         let lease = self.held?;
-        (!self.is_apart && (lease.has_key || is(Mistake::EpochIgnored))).then_some(())?;
-        (ts >= lease.from || is(Mistake::ReadsBelowHighestWrite)).then_some(())?;
+        let is_blocked = matches!(self.replica.piece, Piece::Prepared(_)) && !is(Mistake::PrepareIgnored);
+        let is_uncertain = ts < self.replica.at(TS_MAX) && !is(Mistake::WindowIgnored);
+        (!self.is_apart && !is_blocked && !is_uncertain).then_some(())?;
         (ts <= lease.bound || is(Mistake::ReadsAboveBound)).then_some(())?;
         let version = self.replica.at(ts);
         let is_fresh = version == self.row.at(TS_MAX) && !matches!(self.row.piece, Piece::Prepared(_));
@@ -377,7 +368,7 @@ impl State {
                 self.role = Role::Splitting;
             }
             Step::ServeRightHalf if self.role == Role::Splitting => self.change_leader(mistake),
-            Step::Merge if self.is_apart && self.proposal.is_none() => {
+            Step::Merge if self.is_apart && self.proposal.is_none() && self.row.piece != Piece::Staged => {
                 (self.is_apart, self.replica) = (false, self.row);
             }
             _ => self.proposal = Some(self.evaluate(step, mistake)?),
@@ -416,14 +407,13 @@ mod tests {
     #[test]
     fn every_mistake_is_found() {
         for mistake in [
-            EpochIgnored,
             ProposalIgnored,
             PrepareIgnored,
             StagedIgnored,
             LagIgnored,
             BoundAboveLimit,
             ReadsAboveBound,
-            ReadsBelowHighestWrite,
+            WindowIgnored,
             WriterDoesNotWait,
             HighestReadNotCached,
             BoundNotCached,
