@@ -4,7 +4,7 @@
 //!
 //! One round is under way at a time. Whoever comes meanwhile shares the next one. A round proposes this node's
 //! clock as the snapshot. If an answer names a later write, that is the snapshot, and the nodes are told again.
-//! In a large region a [`hub`] runs the round, and the [`promises`] of idle nodes count as their answers.
+//! In a large region one [`hub`] runs the round. The [`promises`] of idle nodes count as their answers.
 //!
 //! Invariants
 //!   OB3  A round is complete only if every node that this one or any answer knows of has answered it. A node

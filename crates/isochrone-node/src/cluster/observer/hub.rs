@@ -5,6 +5,7 @@
 //!
 //! Each gateway takes the highest fit node that it would ask as its hub. They need not agree. A hub may pass
 //! the question on, but only to a higher node, so none goes in a circle. An unfit gateway asks all nodes.
+//! In a small region each fit gateway is its own hub, so its snapshots cost no message while nobody writes.
 //!
 //! Invariants
 //!   OB9  A hub's round stands for a gateway's only if it began after the gateway asked, and has an answer or
@@ -17,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use isochrone_base::sync::lock;
 use isochrone_base::version::HUBS;
 use isochrone_base::{NodeId, Timestamp, bank};
@@ -26,13 +28,13 @@ use isochrone_placement::Health;
 use isochrone_shard::wire::Request;
 use isochrone_txn::gate::{self, WriteGate, Writing};
 
-use super::promises::{Moment, Promise};
+use super::promises::{IDLE_POLLS, IDLE_POLLS_IN_A_SMALL_REGION, Moment};
 use super::{ANSWER_WAIT_MAX, Heard, Observer, Peer, Reading};
 use crate::cluster::Cluster;
 use crate::cluster::calls::Call;
 use crate::datadir::Flag;
 
-/// With fewer peers to ask, a hub saves too few messages for its additional round trip.
+/// With fewer peers to ask, a shared hub saves too few messages for its additional round trip.
 const HUB_PEERS_MIN: usize = 5;
 /// The hub's share of a round's wait. The rest is left for asking the nodes directly.
 pub(super) const HUB_WAIT_MAX: Duration = ANSWER_WAIT_MAX.checked_div(2).expect("the divisor is not zero");
@@ -53,12 +55,13 @@ impl Cluster {
         self.router.observer.allow_hubs(self.fit_others().into_iter().chain(is_fit.then_some(node)));
     }
 
-    /// Lets this node give promises, once its region is large enough for a hub.
+    /// Lets this node give promises, once its region is large or it has been idle for many polls.
     pub(in crate::cluster) async fn enable_promises(&self) -> Result<(), Error> {
         let observer = &self.router.observer;
         if !observer.may_promise.load(Ordering::Acquire)
             && self.version().has(HUBS)
-            && observer.select(|peer| matches!(peer, Peer::Near(_))).len() >= HUB_PEERS_MIN
+            && (observer.has_large_region()
+                || lock(&observer.promisor).idle_polls() >= IDLE_POLLS_IN_A_SMALL_REGION)
         {
             if !bank::has("promise-leaves-no-flag") {
                 self.set_flags(&[Flag::Promised]).await?;
@@ -72,6 +75,10 @@ impl Cluster {
 impl Observer {
     pub(super) fn allow_hubs(&self, fit: impl Iterator<Item = NodeId>) {
         *lock(&self.hubs) = fit.collect();
+    }
+
+    fn has_large_region(&self) -> bool {
+        self.peers().values().filter(|peer| matches!(peer, Peer::Near(_))).count() >= HUB_PEERS_MIN
     }
 
     /// Would some node's next write wait if this one stopped now?
@@ -96,11 +103,12 @@ impl Observer {
 
     /// The hub of a round over these peers. It may be this node.
     pub(super) fn hub_of(&self, near: &[NodeId]) -> Option<NodeId> {
-        if near.len() < HUB_PEERS_MIN || self.monotonic() < self.rounds().hub_avoided_until {
+        let is_large = near.len() >= HUB_PEERS_MIN;
+        if near.is_empty() || is_large && self.monotonic() < self.rounds().hub_avoided_until {
             return None;
         }
         let hubs = lock(&self.hubs);
-        let fit = near.iter().copied().filter(|node| hubs.contains(node));
+        let fit = near.iter().copied().filter(|node| is_large && hubs.contains(node));
         hubs.contains(&self.node).then(|| fit.fold(self.node, NodeId::max))
     }
 
@@ -163,7 +171,9 @@ impl Observer {
         }
         let (reading, has_promise): (Reading, bool) = self.call(node, Call::Poll(snapshot), wait_max).await?;
         let heard = self.hear(reading)?;
-        if has_promise && heard.is_near {
+        if !has_promise {
+            lock(&self.ledger).declined(node);
+        } else if heard.is_near {
             lock(&self.ledger).promised(node);
         }
         Some(heard)
@@ -175,16 +185,20 @@ impl Observer {
         hub: NodeId,
         snapshot: Timestamp,
     ) -> Result<(Reading, bool), Error> {
-        let has_promise = self.may_promise.load(Ordering::Acquire) && !self.is_delayed(hub) && {
-            let mut promisor = lock(&self.promisor);
-            promisor.count_poll() && promisor.promise(hub, self.monotonic())
-        };
-        // Read after the promise, so that it covers all writes before it.
+        let polls_min = if self.has_large_region() { IDLE_POLLS } else { IDLE_POLLS_IN_A_SMALL_REGION };
+        let may_promise = self.may_promise.load(Ordering::Acquire) && !self.is_delayed(hub);
+        // No write begins while this is held, so the reading covers all writes before the promise.
+        let mut promisor = lock(&self.promisor);
+        let is_idle = promisor.count_poll() >= polls_min;
         let written = self.clock.written();
         let reading = self.reading(hub, snapshot)?;
         // A commit that waits for the clock (R23) is not in the reading yet.
         let is_final = written <= reading.acknowledged || bank::has("promise-hides-a-waiting-commit");
-        Ok((reading, has_promise && is_final))
+        let has_promise = may_promise && is_idle && is_final;
+        if has_promise {
+            promisor.promise(hub, self.monotonic());
+        }
+        Ok((reading, has_promise))
     }
 
     /// Ends a node's promise. Gives a timestamp at or above every snapshot that has relied on it.
@@ -203,16 +217,21 @@ impl Observer {
     /// Returns when no promise binds this node. The caller counts as writing, so no new one is given.
     async fn revoke(&self) {
         let _one_for_all = self.revocation.lock().await;
-        let binding = || lock(&self.promisor).binding(|| self.monotonic());
-        while let Some(Promise { hub, until }) = binding() {
-            let left = || until.saturating_sub(self.monotonic());
+        let promises = lock(&self.promisor).binding(|| self.monotonic()).clone();
+        join_all(promises.into_iter().map(|(hub, until)| self.revoke_at(hub, until))).await;
+    }
+
+    /// Returns when the hub has answered, or its promise has run out.
+    async fn revoke_at(&self, hub: Option<NodeId>, until: Duration) {
+        let left = || until.saturating_sub(self.monotonic());
+        while !left().is_zero() {
             if let Some(hub) = hub {
                 let clock: Option<Timestamp> = self.call(hub, Call::Revoke, left()).await;
                 if let Some(clock) = clock.filter(|_| !bank::has("revocation-brings-no-clock")) {
                     self.raise_clock(clock);
                 }
                 if clock.is_some() || bank::has("failed-revocation-counts") {
-                    return lock(&self.promisor).revoked();
+                    return lock(&self.promisor).revoked(hub);
                 }
             }
             self.timer.sleep(left().min(REVOKE_PAUSE)).await;
@@ -236,7 +255,7 @@ impl Observer {
 impl WriteGate for Observer {
     fn enter(&self) -> (Writing, Option<BoxFuture<'_, ()>>) {
         let mut promisor = lock(&self.promisor);
-        let promise = promisor.binding(|| self.monotonic());
-        (promisor.begin_write(), promise.map(|_| Box::pin(self.revoke()) as BoxFuture<'_, ()>))
+        let is_bound = !promisor.binding(|| self.monotonic()).is_empty();
+        (promisor.begin_write(), is_bound.then(|| Box::pin(self.revoke()) as BoxFuture<'_, ()>))
     }
 }

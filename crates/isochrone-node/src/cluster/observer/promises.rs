@@ -1,7 +1,7 @@
-//! An idle node promises its hub to write nothing without notice. The hub then reuses its last answer.
+//! An idle node promises its hubs to write nothing without notice. A hub then reuses its last answer.
 //!
-//!     writing ── two polls without a write ──▶ promised ── a write comes ──▶ revoking
-//!        ▲──────────────── the hub's clock arrives, or the promise runs out ────┘
+//!     writing ── some polls without a write ──▶ promised ── a write comes ──▶ revoking
+//!        ▲──────────────── each hub's clock arrives, or its promise runs out ────┘
 //!
 //! A node *writes* while it coordinates or recovers a commit, or serves a request that may give a piece's
 //! timestamp. Applying entries as a follower does not count.
@@ -25,11 +25,15 @@ use isochrone_txn::gate::Writing;
 
 use crate::cluster::UNCERTAINTY;
 
-/// A node promises at this poll in a row that finds no write. The first reports the last write, and cannot be
-/// saved. Each further one costs a call: two messages, and a round trip for those who wait. A promise rides
-/// on an answer, and its revocation costs one call too. So the node promises when one poll has been wasted.
-/// No pause between writes then costs more than twice the calls that knowing its length would.
-const IDLE_POLLS: u32 = 2;
+/// In a large region, a node promises at this poll in a row that finds no write. The first reports the last
+/// write, and cannot be saved. Each further one costs a call: two messages, and a round trip for those who
+/// wait. A promise rides on an answer, and its revocation costs one call too. So the node promises when one
+/// poll has been wasted. No pause between writes then costs more than twice the calls that knowing its length
+/// would.
+pub(super) const IDLE_POLLS: u32 = 2;
+/// The same in a small region. Its rounds are cheap, so only a load that is nearly all reads may cost a
+/// writer a round trip.
+pub(super) const IDLE_POLLS_IN_A_SMALL_REGION: u32 = 32;
 /// A hub relies on a promise for this long after it has sent the poll.
 const RELIED_ON_FOR: Duration = Duration::from_millis(400);
 /// A promise that is not revoked binds for this long. By then the node's clock has passed the snapshots.
@@ -37,36 +41,31 @@ const BINDS_FOR: Duration = Duration::from_secs(1);
 // The rates of two monotonic clocks may differ by a fifth.
 const _: () = assert!((RELIED_ON_FOR.as_millis() + UNCERTAINTY.as_millis()) * 5 <= BINDS_FOR.as_millis() * 4);
 
-/// What keeps a node from writing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Promise {
-    /// `None`: only an earlier process would know.
-    pub hub: Option<NodeId>,
-    /// By the monotonic clock.
-    pub until: Duration,
-}
+/// Until when each promise keeps a node from writing, by the monotonic clock. The hubs of an earlier process
+/// are not known, and stand under `None`.
+pub(super) type Promises = BTreeMap<Option<NodeId>, Duration>;
 
-/// A node's own side. It has one promise at most.
+/// A node's own side.
 #[derive(Default)]
 pub(super) struct Promisor {
     /// Each write under way holds a clone.
     writing: Writing,
     idle_polls: u32,
-    promise: Option<Promise>,
+    promises: Promises,
 }
 
 impl Promisor {
     /// The node has just started. Its earlier process may have promised a moment ago.
     pub fn restarted(&mut self, now: Duration) {
         if !bank::has("restart-forgets-the-promise") {
-            self.promise = Some(Promise { hub: None, until: now + BINDS_FOR });
+            self.promises.insert(None, now + BINDS_FOR);
         }
     }
 
-    /// The promise that still binds. The time is read only if there may be one.
-    pub fn binding(&mut self, now: impl FnOnce() -> Duration) -> Option<Promise> {
-        self.promise.take_if(|promise| promise.until <= now());
-        self.promise
+    /// The promises that still bind. The time is read only if there may be one.
+    pub fn binding(&mut self, now: impl Fn() -> Duration) -> &Promises {
+        self.promises.retain(|_, until| now() < *until);
+        &self.promises
     }
 
     /// No promise is given or renewed while the result is held.
@@ -75,25 +74,27 @@ impl Promisor {
         self.writing.clone()
     }
 
-    pub fn revoked(&mut self) {
-        self.promise = None;
+    pub fn revoked(&mut self, hub: NodeId) {
+        self.promises.remove(&Some(hub));
     }
 
-    /// Counts a poll. True: the node has been idle for long enough to promise.
-    pub fn count_poll(&mut self) -> bool {
+    /// The polls since the last write.
+    pub fn idle_polls(&self) -> u32 {
+        self.idle_polls
+    }
+
+    /// Counts a poll, and gives [`Promisor::idle_polls`].
+    pub fn count_poll(&mut self) -> u32 {
         let is_idle = Arc::get_mut(&mut self.writing).is_some() || bank::has("writing-node-promises");
         self.idle_polls = if is_idle { self.idle_polls.saturating_add(1) } else { 0 };
-        self.idle_polls >= IDLE_POLLS
+        self.idle_polls
     }
 
-    /// False: a promise to another hub still binds.
-    pub fn promise(&mut self, hub: NodeId, now: Duration) -> bool {
-        let is_free = self.binding(|| now).is_none_or(|promise| promise.hub == Some(hub))
-            || bank::has("second-hub-takes-the-promise");
-        if is_free {
-            self.promise = Some(Promise { hub: Some(hub), until: now + BINDS_FOR });
+    pub fn promise(&mut self, hub: NodeId, now: Duration) {
+        if bank::has("second-hub-takes-the-promise") {
+            self.promises.clear();
         }
-        is_free
+        self.promises.insert(Some(hub), now + BINDS_FOR);
     }
 }
 
@@ -107,6 +108,8 @@ pub(super) struct Moment {
 struct Poll {
     sent: Moment,
     has_promise: bool,
+    /// When the last poll before it was sent that has brought a promise, or no answer.
+    earlier: Option<Duration>,
 }
 
 /// The hub's side: the last poll of each node. A node has one poll under way at most.
@@ -115,7 +118,16 @@ pub(super) struct Ledger(BTreeMap<NodeId, Poll>);
 
 impl Ledger {
     pub fn poll(&mut self, node: NodeId, sent: Moment) {
-        self.0.insert(node, Poll { sent, has_promise: false });
+        let earlier = self.0.get(&node).map(|poll| poll.sent.monotonic);
+        self.0.insert(node, Poll { sent, has_promise: false, earlier });
+    }
+
+    /// The answer carries no promise, so only an earlier one may bind the node.
+    pub fn declined(&mut self, node: NodeId) {
+        if let Some(Poll { sent, earlier: Some(monotonic), .. }) = self.0.remove(&node) {
+            self.0
+                .insert(node, Poll { sent: Moment { monotonic, ..sent }, has_promise: false, earlier: None });
+        }
     }
 
     /// The answer carries a promise. It is void if its revocation has overtaken it.
@@ -131,13 +143,13 @@ impl Ledger {
         }
     }
 
-    /// May a promise still bind its node? Any poll counts, because its answer may be late or lost.
+    /// May a promise still bind its node? A poll without an answer counts, because that may be late or lost.
     pub fn binds_any(&self, now: Duration) -> bool {
         self.0.values().any(|poll| now < poll.sent.monotonic + BINDS_FOR)
     }
 
     pub fn relies_on(&self, node: NodeId, now: Moment) -> bool {
-        let Some(Poll { sent, has_promise: true }) = self.0.get(&node) else { return false };
+        let Some(Poll { sent, has_promise: true, .. }) = self.0.get(&node) else { return false };
         let mut age = now.monotonic.saturating_sub(sent.monotonic);
         if !bank::has("promise-outlasts-a-suspension") {
             age = age.max(now.wall.saturating_sub(sent.wall));
@@ -157,9 +169,9 @@ mod tests {
         let mut node = Promisor::default();
         for _ in 0..3 {
             drop(node.begin_write());
-            assert!((1..IDLE_POLLS).all(|_| !node.count_poll()));
+            assert!((1..IDLE_POLLS).all(|_| node.count_poll() < IDLE_POLLS));
         }
-        assert!(node.count_poll());
+        assert_eq!(node.count_poll(), IDLE_POLLS);
     }
 
     #[test]
@@ -167,7 +179,8 @@ mod tests {
         for rounds in 1..20 {
             let mut node = Promisor::default();
             // Beyond the first poll: the wasted ones, and the revocation.
-            let calls = (0..rounds).find(|_| node.count_poll()).map_or(rounds - 1, |wasted| wasted + 1);
+            let promised = (0..rounds).find(|_| node.count_poll() >= IDLE_POLLS);
+            let calls = promised.map_or(rounds - 1, |wasted| wasted + 1);
             assert!(calls <= 2 * (rounds - 1).min(1), "{calls} calls in {rounds} rounds");
         }
     }
@@ -177,19 +190,36 @@ mod tests {
         bank::assert_finds("restart-forgets-the-promise", || {
             let mut node = Promisor::default();
             node.restarted(Duration::ZERO);
-            assert!(node.binding(|| (RELIED_ON_FOR + UNCERTAINTY) * 5 / 4).is_some());
-            assert!(node.binding(|| BINDS_FOR).is_none());
+            assert!(!node.binding(|| (RELIED_ON_FOR + UNCERTAINTY) * 5 / 4).is_empty());
+            assert!(node.binding(|| BINDS_FOR).is_empty());
         });
     }
 
     #[test]
-    fn a_second_hub_waits_for_the_promise_to_the_first() {
+    fn each_hub_has_a_promise_of_its_own() {
         bank::assert_finds("second-hub-takes-the-promise", || {
             let mut node = Promisor::default();
-            assert!(node.promise(NodeId(1), Duration::ZERO));
-            assert!(!node.promise(NodeId(2), RELIED_ON_FOR));
-            assert!(node.promise(NodeId(2), BINDS_FOR));
+            node.promise(NodeId(1), Duration::ZERO);
+            node.promise(NodeId(2), RELIED_ON_FOR);
+            node.revoked(NodeId(2));
+            assert_eq!(*node.binding(|| RELIED_ON_FOR), [(Some(NodeId(1)), BINDS_FOR)].into());
         });
+    }
+
+    #[test]
+    fn a_hub_knows_which_polls_may_bind_a_node() {
+        let (mut ledger, node) = (Ledger::default(), NodeId(1));
+        ledger.poll(node, START);
+        assert!(ledger.binds_any(Duration::ZERO), "the answer may be lost");
+        ledger.declined(node);
+        assert!(!ledger.binds_any(Duration::ZERO));
+        ledger.poll(node, START);
+        ledger.promised(node);
+        for monotonic in [RELIED_ON_FOR, 2 * RELIED_ON_FOR] {
+            ledger.poll(node, Moment { monotonic, ..START });
+            ledger.declined(node);
+            assert!(ledger.binds_any(monotonic) && !ledger.binds_any(BINDS_FOR));
+        }
     }
 
     #[test]
