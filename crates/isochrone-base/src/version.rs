@@ -111,6 +111,8 @@ pub const LEASE_SUPPORT: u32 = 4;
 pub const STORED_ANSWERS: u32 = 4;
 /// A shard owns a set of ranges, and nodes report which keys commit together.
 pub const RANGE_SETS: u32 = 4;
+/// A leader lets its followers serve reads of the present.
+pub const READ_GRANTS: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

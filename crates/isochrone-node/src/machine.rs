@@ -126,6 +126,10 @@ impl consensus::StateMachine for Machine {
         self.shards.lease(shard, term, until_ns);
     }
 
+    fn give_up_lease(&self, shard: ShardId, term: Term) -> bool {
+        self.shards.give_up_lease(shard, term)
+    }
+
     fn snapshot(&self, shard: ShardId) -> Result<Box<dyn consensus::SnapshotSource>, String> {
         let snapshot = self.shards.snapshot(shard).map_err(|e| e.to_string())?;
         Ok(Box::new(Source(snapshot)))

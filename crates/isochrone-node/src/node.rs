@@ -228,7 +228,8 @@ impl Node {
         let amnesic = datadir::has_flag(&env, &dir, Flag::Amnesic)?;
         let clock = Arc::new(Hlc::new(env.clock.clone(), Timestamp::MIN));
         clock.set_exact(alone);
-        let config = isochrone_shard::Config { memory: env.memory.clone(), ..tuning.shard.clone() };
+        let (memory, incarnation) = (env.memory.clone(), env.random.next_u64());
+        let config = isochrone_shard::Config { memory, incarnation, ..tuning.shard.clone() };
         let open = || Shards::open(engine.clone(), id, clock.clone(), config.clone());
         let mut shards = open()?;
         let staging = Staging { disk: env.disk.clone(), dir: snapshots.clone() };

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use isochrone_base::{Event, ShardId, Timestamp};
 
 use crate::locks::grace::Reclaims;
+use crate::reads::grants::Revocations;
 use crate::reads::quiet::Quiet;
 use crate::replica::record::Replicated;
 use crate::sequence::Signals;
@@ -26,6 +27,11 @@ pub struct Activity {
     pub(crate) stopped: AtomicBool,
     pub(crate) quiet: Arc<Quiet>,
     pub(crate) reclaims: Reclaims,
+    pub(crate) revocations: Revocations,
+    /// How many revocations this node has answered (GR6).
+    pub(crate) leases_returned: AtomicU64,
+    /// The highest timestamp that it has read at under any read lease.
+    pub(crate) highest_leased_read: AtomicU64,
     pub(crate) signals: Signals,
     /// See [`Shards::changed`].
     pub(crate) changed: Event,
@@ -78,12 +84,14 @@ impl Shard {
     /// its node finds out if the merge was committed elsewhere.
     pub(crate) fn rest_if_idle(&self) {
         let mut g = self.lock();
+        let serves_a_snapshot = std::mem::take(&mut g.grants.is_snapshot_used);
         let r = &g.repl;
         let has_work = !r.prepared.is_empty()
             || !r.tombstones.is_empty()
             || !g.inflight.is_empty()
             || !g.serving
             || g.read_lately
+            || !g.read_leases.is_empty()
             || r.merge.is_some()
             || r.newest > r.closed
             || self.clock.monotonic_ns() < g.following.wanted_until_ns
@@ -91,6 +99,7 @@ impl Shard {
         let is_indexed = g.changes.as_ref().is_some_and(|index| !index.is_empty());
         if !((g.term != 0 && has_work)
             || is_indexed
+            || serves_a_snapshot
             || (r.is_frozen() && !isochrone_base::bank::has("frozen-follower-rests"))
             || g.left
             || (g.term == 0 && g.following.served)
@@ -98,7 +107,7 @@ impl Shard {
         {
             self.active.store(false, Ordering::Relaxed);
             self.config.activity.forget(self.id);
-            g.shrink();
+            g.shrink(self.clock.monotonic_ns());
         }
     }
 }

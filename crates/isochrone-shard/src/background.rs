@@ -27,7 +27,7 @@ impl LocalShards {
     /// Does what is due on every shard that this node leads; to be called every 50 to 100 ms:
     /// * recovers transactions with prepares older than `recover_after`, and anchors below the floor that wait for
     ///   acknowledgements (R18, R21);
-    /// * renews leases that are being read and have less than half left (R1);
+    /// * renews the read limit of shards that are being read, here or under leases, when half of it is used (R1);
     /// * closes timestamps of shards that were written to, or are read at replicas (see `follower`), and marks others as quiet;
     /// * raises floors in steps, where that drops something (R20);
     /// * forgets the locks of shards whose leadership was lost;
@@ -49,6 +49,7 @@ impl LocalShards {
             shard.rest_if_idle();
             shard.drop_old_checkpoint();
             shard.look_after_left_alone();
+            shard.expire_read_leases(&mut shard.lock());
             shard.lock().changes.take_if(|index| !index.trim(now));
             shard.forget_lost_locks(self.locks());
             if shard.hand_over_is_stuck() {
@@ -128,7 +129,7 @@ impl Shard {
         }
         let ahead = us(self.config.lease_ahead);
         let have = g.repl.read_limit.max(g.limit_proposed);
-        if g.read_lately && have < now.plus_micros(ahead / 2) {
+        if (g.read_lately || g.read_leases.are_out()) && have < now.plus_micros(ahead / 2) {
             let lease = Command::Lease { holder: self.node };
             proposals.push(self.propose_plain(g, lease, now.plus_micros(ahead)));
         }

@@ -36,6 +36,32 @@ isochrone_base::bugs! {
         "a replica believes a closed timestamp before it has the entries that it is about";
     "closed-above-the-read-limit" [SIM1 SIM20 T7]
         "a leaseholder tells others a closed timestamp that binds nobody after it";
+    "grant-closes-nothing" [GR1 SIM1 CH3] "a write may commit below a snapshot that a follower reads";
+    "grant-ignores-the-lag" [GR2 SIM0 SIM1 SIM2 CH3 CH4 CH6]
+        "a snapshot grant leaves out the entries that a follower lacks";
+    "grant-ignores-proposals" [GR2 SIM1 CH3] "a snapshot grant leaves out the proposals in flight";
+    "grant-forgets-old-entries" [GR2] "a follower gets a snapshot grant however far it is behind";
+    "grant-overlooks-a-fix" [GR2] "a follower reads past a staged piece whose timestamp it lacks";
+    "grant-passes-prepares" [GR2 SIM0 SIM1 SIM2 CH3 CH4] "a follower with a grant reads past a prepare";
+    "grant-ignores-the-epoch" [GR3] "a follower that has missed a split reads the keys that have left";
+    "grants-keep-pushing" [GR1] "snapshot grants go on although they make commits validate again";
+    "lease-ignores-the-lag" [GR4 CH6] "a follower gets a read lease although it lacks a write";
+    "lease-ignores-pending-writes" [GR4 CH6] "a read lease is given while a write is in flight";
+    "lease-above-the-read-limit" [GR4] "a read lease covers timestamps at which the next leader may write";
+    "holder-reads-above-its-lease" [GR4] "a follower reads at any timestamp while its lease lasts";
+    "writer-ignores-read-leases" [GR5 CH6] "a write does not wait for the leases on its keys";
+    "leased-reads-not-remembered" [GR5] "a write may commit below what was read under a lease";
+    "silent-holder-counts-as-revoked" [GR5] "a write goes on although the holder has not answered";
+    "overtaken-lease-counts" [GR6] "a follower accepts a lease that arrives after its revocation";
+    "restarted-holder-renews" [GR6] "a new process takes over a lease whose reads it does not know";
+    "restarted-holder-answers" [GR6] "a new process reports no reads for the lease of its predecessor";
+    "late-answer-ends-a-lease" [GR6] "the answer to an earlier revocation ends a later lease";
+    "holder-relies-too-long" [GR7] "a follower reads under a lease that its leader has let run out";
+    "lease-outlasts-its-leader" [GR7] "a read lease lasts beyond the group's lease";
+    "transfer-ignores-read-leases" [GR7 CH6] "a leadership moves while read leases are out";
+    "split-ignores-read-leases" [GR7] "a shard splits while read leases are out";
+    "freeze-ignores-read-leases" [GR7] "a shard is merged while read leases are out";
+    "lease-during-a-split" [GR7] "a read lease is given while a split or a freeze is in flight";
     "uncertainty-ignores-prepares" [CH5 CH6] "the uncertainty window is looked at for versions only";
     "prepares-forgotten-at-start" [T5 T8 SIM1 SIM2 SIM7]
         "a restarted replica does not see what was prepared before";

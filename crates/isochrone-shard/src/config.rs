@@ -34,6 +34,10 @@ pub struct Config {
     pub closed_keep: Duration,
     /// An idle shard's closed timestamp is written when it would rise by at least this. Default 1 s.
     pub close_step: Duration,
+    /// Followers get leases on an index that they have read for this long without a write (GR4). Default 1 s.
+    pub read_lease_after: Duration,
+    /// They must also have sent so many reads in that time. Default 16.
+    pub read_lease_reads: u32,
     /// Tombstones of all replicas on a node above which the floors of the shards that it leads follow at
     /// `floor_lag_crowded`. Default 200,000 (about 20 MB).
     pub tombstones_crowded: usize,
@@ -48,6 +52,9 @@ pub struct Config {
     pub entry_parts: usize,
     /// Bounds of each replica's cache of deleted ranges.
     pub dead_spans: DeadSpanLimits,
+    /// Tells this process from the node's earlier and later ones, so it is drawn at random (GR6). Safety does
+    /// depend on this one.
+    pub incarnation: u64,
     /// Pays for large values that clients read. Default: no limit.
     pub memory: Arc<Budget>,
     /// What the shards share; [`crate::Shards::open`] makes a new one.
@@ -69,12 +76,15 @@ impl Default for Config {
             closed_lag: Duration::from_millis(700),
             closed_keep: Duration::from_secs(10),
             close_step: Duration::from_secs(1),
+            read_lease_after: Duration::from_secs(1),
+            read_lease_reads: 16,
             tombstones_crowded: 200_000,
             floor_lag_crowded: Duration::from_secs(5),
             born_at: INIT_INDEX,
             body_rows_min: 64,
             entry_parts: 16,
             dead_spans: DeadSpanLimits::default(),
+            incarnation: 0,
             memory: Budget::unlimited(),
             activity: Arc::default(),
             change_index_bytes: Arc::default(),

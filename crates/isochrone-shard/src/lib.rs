@@ -11,7 +11,8 @@
 //!
 //! Between nodes: [`wire`] carries requests and answers of [`api::ShardClient`], [`replica::snapshot`] a
 //! replica's whole state. Merges have their own invariants, M.. in [`lifecycle::merge`], and so have quiet
-//! shards, QS.. in [`reads::quiet`]. Rows without versions are in [`sequence`].
+//! shards, QS.. in [`reads::quiet`], and read grants, GR.. in [`reads::grants`]. Rows without versions are in
+//! [`sequence`].
 #![forbid(unsafe_code)]
 
 mod activity;

@@ -367,11 +367,12 @@ impl LocalShards {
         let config = &self.shards.config;
         // A one-step commit has nothing prepared elsewhere, others could only wait for it in memory (R11.4).
         // One that is staged has much to lose, and may be waited for itself by another one.
-        let mut patience = self.patience(match piece.mode {
+        let wait_max = match piece.mode {
             _ if one_step => config.read_wait_max,
             Mode::Staged => config.prepare_wait_max.max(config.recover_after),
             _ => config.prepare_wait_max,
-        });
+        };
+        let mut patience = self.patience(wait_max);
         let mut copy = self.patience(config.read_wait_max);
         let mut serve = self.patience(config.serve_wait_max);
         let mut patient = true;
@@ -400,6 +401,10 @@ impl LocalShards {
                             Obstacle::Copy => Error::Ambiguous(why),
                             _ => Error::NotServed(why),
                         });
+                    }
+                    if what == Obstacle::ReadLease {
+                        // Other writers have waited with it, and may be in its way now.
+                        patience = self.patience(wait_max);
                     }
                     continue;
                 }

@@ -44,10 +44,12 @@ use tokio::sync::oneshot;
 
 use crate::api::{BoxFuture, Error, ReadAs, Suspect};
 use crate::config::{Config, us};
-use crate::lifecycle::admin::Checkpoint;
+use crate::lifecycle::admin::{Admin, Checkpoint};
+use crate::lifecycle::merge::MergeStep;
 use crate::lifecycle::usage::Meter;
 use crate::locks::grace::Grace;
 use crate::reads::follower::Following;
+use crate::reads::grants::{Grants, Leases, RecentWrites};
 use crate::reads::overtaken::Overtaken;
 use crate::reads::quiet::Quiet;
 use crate::reads::tscache::{TsCache, key_hash};
@@ -78,6 +80,8 @@ pub(crate) struct InFlight {
     pub(crate) piece: Option<(TxnId, PieceNo)>,
     /// The staged piece that it gives a timestamp to (R28).
     pub(crate) fixes: Option<Arc<PreparedPiece>>,
+    /// It is a split or a freeze, after which another shard may write some of the keys (GR7).
+    pub(crate) moves_keys: bool,
     /// Of a split: the lease ends here at the latest (L6).
     lease_max_ns: Option<u64>,
     done: Option<oneshot::Sender<Outcome>>,
@@ -177,6 +181,11 @@ pub(crate) struct Inner {
     /// The highest of them that went into an entry.
     pub(crate) closed_logged: Timestamp,
     pub(crate) following: Following,
+    /// What its leaders have granted to this replica.
+    pub(crate) grants: Grants,
+    pub(crate) recent_writes: RecentWrites,
+    /// Those that it has given in this term.
+    pub(crate) read_leases: Leases,
     /// Its node's list of quiet shards, while it is on it.
     pub(crate) listed: Option<Arc<Quiet>>,
     pub(crate) meter: Meter,
@@ -240,7 +249,7 @@ impl Inner {
     }
 
     /// Gives back the memory that empty tables keep.
-    pub(crate) fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self, now_ns: u64) {
         fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
             if map.is_empty() {
                 *map = BTreeMap::new();
@@ -251,6 +260,8 @@ impl Inner {
         free_if_empty(&mut self.repl.tombstones);
         self.pending.shrink_to_fit();
         self.recent = VecDeque::new();
+        self.recent_writes = RecentWrites::after(self.recent_writes.last());
+        self.grants.shrink(now_ns);
         self.by_piece.shrink_to_fit();
         self.waiters.shrink_to_fit();
     }
@@ -313,9 +324,9 @@ impl Inner {
         if let Some(id) = piece {
             self.by_piece.insert(id, seq);
         }
-        let (fixes, lease_max_ns, done, follow_ups, resolving) = Default::default();
-        self.inflight
-            .insert(seq, InFlight { latch, piece, fixes, lease_max_ns, done, follow_ups, resolving });
+        let (fixes, moves_keys, lease_max_ns, done, follow_ups, resolving) = Default::default();
+        let flight = InFlight { latch, piece, fixes, moves_keys, lease_max_ns, done, follow_ups, resolving };
+        self.inflight.insert(seq, flight);
         seq
     }
 
@@ -376,6 +387,7 @@ impl Inner {
         self.limit_proposed = Timestamp::MIN;
         self.cache = TsCache::default();
         self.overtaken = Overtaken::default();
+        self.read_leases = Leases::default();
         self.waiters.clear();
     }
 }
@@ -412,6 +424,9 @@ impl Shard {
             closed_proposed: Timestamp::MIN,
             closed_logged: Timestamp::MIN,
             following: Following::new(repl.closed),
+            grants: Grants::default(),
+            recent_writes: RecentWrites::after(repl.applied),
+            read_leases: Leases::default(),
             listed: None,
             meter: Meter::default(),
             checkpoint: None,
@@ -513,11 +528,10 @@ impl Shard {
     }
 
     /// C7: reads may be served until this moment of the monotonic clock. A lease of another term is none.
-    pub(crate) fn lease(&self, term: Term, until_ns: u64) {
-        let mut g = self.lock();
+    pub(crate) fn set_lease(&self, g: &mut Inner, term: Term, until_ns: u64) {
         if g.term == term && term != 0 {
             g.group_lease_ns = if bank::has("lease-does-not-end") { u64::MAX } else { until_ns };
-            self.take_group_lease(&mut g);
+            self.take_group_lease(g);
         }
     }
 
@@ -709,6 +723,8 @@ impl Shard {
         let (tx, outcome) = oneshot::channel();
         let Queue { items: piggybacked, waiters, resolving } = g.queue.take_for(&command);
         let flight = g.inflight.get_mut(&seq).expect("registered before it is proposed");
+        flight.moves_keys =
+            matches!(command, Command::Split { .. } | Command::Admin(Admin::Merge(MergeStep::Freeze, _)));
         if matches!(command, Command::Split { .. }) && !bank::has("lease-outlasts-a-split") {
             flight.lease_max_ns = Some(g.group_lease_ns);
         }
@@ -790,11 +806,11 @@ impl Shard {
             if let Some(sequence) = &effect.appended {
                 self.config.activity.signals.raise(sequence);
             }
-            if let Some((term, seq)) = effect.proposal
-                && term == g.term
-                && term == effect.term
-                && let Some(done) = g.unregister(seq)
-            {
+            let own = effect.proposal.filter(|(term, _)| *term == g.term && *term == effect.term);
+            if effect.proposal.is_some() {
+                g.recent_writes.applied(effect.index, own.and_then(|(_, seq)| g.inflight.get(&seq)));
+            }
+            if let Some(done) = own.and_then(|(_, seq)| g.unregister(seq)) {
                 let _ = done.send(effect.outcome);
             }
             if effect.term == g.term {

@@ -460,7 +460,7 @@ impl Shards {
     /// `until_ns`; `u64::MAX`: as long as it leads (it is the only voter). The last call counts, also when it is lower.
     pub fn lease(&self, shard: ShardId, term: Term, until_ns: u64) {
         if let Some(s) = self.get(shard) {
-            s.lease(term, until_ns);
+            s.set_lease(&mut s.lock(), term, until_ns);
         }
     }
 

@@ -6,6 +6,7 @@ mod cluster;
 mod dead_spans;
 mod follower;
 mod grace;
+mod grants;
 mod harness;
 mod locking;
 mod lookups;

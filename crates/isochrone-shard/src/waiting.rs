@@ -11,12 +11,13 @@ use crate::shard::Inner;
 use crate::writes::pending_writes::PendingWrite;
 
 /// What waits for the shard to serve, for its read limit to rise, for the lease, for nothing to be in flight,
-/// and for the next entry to be applied.
+/// for the next entry to be applied, and for a read lease to end.
 pub(crate) const SERVE: u64 = u64::MAX;
 pub(crate) const LIMIT: u64 = u64::MAX - 1;
 pub(crate) const LEASE: u64 = u64::MAX - 2;
 pub(crate) const IDLE: u64 = u64::MAX - 3;
 pub(crate) const APPLIED: u64 = u64::MAX - 4;
+pub(crate) const READ_LEASES: u64 = u64::MAX - 5;
 
 /// What stands in the way of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,6 +44,8 @@ pub(crate) enum Obstacle {
     Renewal,
     /// Proposals in flight, of a shard that is handed over.
     Proposals,
+    /// A follower's read lease, which is being revoked (GR5).
+    ReadLease,
 }
 
 impl Obstacle {
@@ -59,6 +62,7 @@ impl Obstacle {
             Obstacle::Lease => "the renewal of the leader's lease",
             Obstacle::Renewal => "the renewal of the read limit",
             Obstacle::Proposals => "proposals in flight",
+            Obstacle::ReadLease => "the end of a follower's read lease",
         }
     }
 

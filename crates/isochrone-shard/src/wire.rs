@@ -10,6 +10,7 @@
 //!
 //! `route` and `route_key` do not travel: whoever routes has its own map of the key space.
 
+mod grants;
 mod response;
 
 use std::time::Duration;

@@ -61,6 +61,7 @@ impl Cluster {
                 _ = tried("recording the ends of leases", this.liveness.record_ends().await)
             }),
             Box::pin(self.clone().reclaim_locks()),
+            Box::pin(self.clone().revoke_read_leases()),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),

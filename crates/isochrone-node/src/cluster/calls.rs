@@ -8,6 +8,7 @@ use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, TargetReplicas};
 use isochrone_shard::Admin;
 use isochrone_shard::locks::MovedLock;
+use isochrone_shard::reads::grants::IndexId;
 
 use super::Cluster;
 use super::healing::stalls;
@@ -83,6 +84,9 @@ pub(super) enum Call {
     Withdraw(Timestamp),
     /// Begin a new lease, because the meta range is about to be recovered.
     CloseLease,
+    /// Give back the read lease that this process of yours holds. Answer: your highest read, a `Timestamp`.
+    /// Since cluster version 4.
+    ReturnLease(ShardId, IndexId, u64),
 }
 
 impl Message for Call {
@@ -147,6 +151,10 @@ impl Message for Call {
             Call::Extend(held) => (25, *held).put(out),
             Call::Withdraw(at) => (26, *at).put(out),
             Call::CloseLease => out.push(27),
+            Call::ReturnLease(shard, IndexId { table, index }, incarnation) => {
+                (31, (*shard, *incarnation)).put(out);
+                (u64::from(*table), u64::from(*index)).put(out);
+            }
         }
     }
 
@@ -181,6 +189,10 @@ impl Message for Call {
             28 => Call::ObserveRegion(r.ts()?),
             29 => Call::Poll(r.ts()?),
             30 => Call::Revoke,
+            31 => {
+                let (shard, incarnation) = Message::take(r)?;
+                Call::ReturnLease(shard, IndexId { table: r.u32()?, index: r.u32()? }, incarnation)
+            }
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -363,6 +375,7 @@ impl Cluster {
             }
             Call::Poll(snapshot) => encode(self.router.observer.answer_poll(from, snapshot)),
             Call::Revoke => encode(self.router.observer.answer_revocation(from, self.clocks.fault())),
+            Call::ReturnLease(shard, index, asker) => encode(self.return_lease(shard, index, asker)),
             Call::AdoptLocks(key, locks) => {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))
@@ -416,7 +429,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..31, 0..40)) {
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..32, 0..40)) {
             fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
                 if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
                     assert_eq!(T::decode(x.encode().into()), Ok(x));

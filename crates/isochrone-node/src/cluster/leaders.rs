@@ -110,6 +110,8 @@ impl Cluster {
             if let Some(leaving) = self.local.shards().get(shard) {
                 self.send_locks(leaving.ranges().start(), to).await;
             }
+        } else if let Some(leaving) = self.local.shards().get(shard) {
+            self.local.end_read_leases(&leaving).await.map_err(unavailable)?;
         }
         let moved = self.groups.transfer(shard, to);
         let result = tokio::select! {

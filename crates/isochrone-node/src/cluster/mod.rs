@@ -9,6 +9,7 @@
 //!     readiness  whether clients should come here
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
+//!     read_leases  revocations of the leases under which followers read
 //!     sampler    the keys of some of this gateway's transactions, for placement
 //!     pushdown   programs of queries, run over the rows here
 //!     sequences  unversioned rows, and the calls to their sequencers
@@ -57,6 +58,7 @@ pub mod one_step;
 pub(crate) mod placement;
 pub mod pushdown;
 mod quiet;
+mod read_leases;
 mod readiness;
 mod relay;
 mod remote_locks;
@@ -83,6 +85,7 @@ use isochrone_kv::{Error, KvStore, NodeInfo};
 use isochrone_net::{BoxFuture, Hello, Network};
 use isochrone_placement::{Health, Locality};
 use isochrone_shard::api::{Error as ShardError, Prepared};
+use isochrone_shard::reads::grants::GrantRequest;
 use isochrone_shard::wire::{Request, Response};
 use isochrone_shard::{ClosedNews, LocalShards};
 use isochrone_txn::Store;
@@ -192,6 +195,7 @@ pub struct Cluster {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     remote_locks: remote_locks::RemoteLocks,
     broken_paths: lock_orphans::BrokenPaths,
+    suspended_holders: read_leases::Suspended,
 }
 
 /// What a [`Cluster`] is made of.
@@ -259,6 +263,7 @@ impl Cluster {
             peers: Mutex::new(BTreeMap::new()),
             remote_locks: Default::default(),
             broken_paths: Default::default(),
+            suspended_holders: Default::default(),
         }
     }
 
@@ -545,7 +550,9 @@ impl Cluster {
     ) -> Result<Bytes, String> {
         let (now, body) = take_stamp(body)?;
         hear_clock(&self.clock, now)?;
-        let request = Request::decode(body).map_err(|e| format!("a request that cannot be read: {e}"))?;
+        let unreadable = |e| format!("a request that cannot be read: {e}");
+        let (wants_grant, body) = GrantRequest::split_off(body).map_err(unreadable)?;
+        let request = Request::decode(body).map_err(unreadable)?;
         let _span = traces::answering(&request, trace);
         let key = request.key().to_vec();
         let is_counted = matches!(
@@ -574,9 +581,14 @@ impl Cluster {
             Response::Error(ShardError::NotServed(_) | ShardError::NotLeader { .. })
                 | Response::Prepared(Prepared::OutOfRange)
         );
+        let wants_grant = wants_grant.filter(|_| !matches!(response, Response::Error(_)));
+        let grant = wants_grant.and_then(|request| self.grant(from, &request));
         let response = response.encode();
         let mut out = Vec::with_capacity(8 + response.len());
         put_ts(&mut out, self.clock.last());
+        if let Some(grant) = grant {
+            grant.put(&mut out);
+        }
         if is_misdirected && self.places() {
             // With its right neighbour: the asker may have missed a split.
             let first = self.router.descriptor(&key);

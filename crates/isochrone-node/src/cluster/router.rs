@@ -1,6 +1,6 @@
 //! Routes requests to leaseholders: a [`ShardClient`] over this node's shards and the network.
 //!
-//!     request for a key ──▶ a read of the past that the replica here can answer (R6)? else: led here? ──yes──▶ LocalShards, on this thread
+//!     request for a key ──▶ a read that the replica here can answer (R6)? else: led here? ──yes──▶ LocalShards, on this thread
 //!                              │ no
 //!                              ▼
 //!                     the leader, as far as known ──▶ "ask node 2" ──▶ node 2 ...   (at most HOPS_MAX)
@@ -14,6 +14,7 @@
 //! may have been done), and the coordinator above repeats it within its bounds.
 
 mod follow_ups;
+mod reads;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,8 +35,10 @@ use isochrone_shard::api::{
     ShardClient,
 };
 use isochrone_shard::reads::changes::{ChangePage, ChangeRequest};
+use isochrone_shard::reads::grants::{Grant, PendingGrant};
 use isochrone_shard::wire::{Request, Response};
 
+use self::reads::Reading;
 use super::healing::stalls::Stalls;
 use super::lock_ledger::LockLedger;
 use super::message::{HeldLock, Kind, Message, Wait};
@@ -68,6 +71,7 @@ pub struct Router {
     pub(super) ledger: LockLedger,
     pub(super) sampler: Sampler,
     hops: AtomicU64,
+    reads_here: metrics::Counter,
     /// Shards that are known to wait for a missing voter.
     pub(super) stalls: Stalls,
     pub(super) observer: Arc<Observer>,
@@ -126,6 +130,7 @@ impl Router {
             ledger: LockLedger::default(),
             sampler: Sampler::default(),
             hops: AtomicU64::new(0),
+            reads_here: metrics::counter!("isochrone_reads_at_replica_total"),
             stalls: Stalls::default(),
             observer,
         }
@@ -245,6 +250,7 @@ impl Router {
                 .find(|n| *n != self.node && !asked.contains(n) && self.is_worth_a_guess(*n))
         };
         let (mut asked, mut has_queued) = (Vec::new(), false);
+        let grant = self.request_grant(key, &request);
         let (mut next, mut last) = (nodes.into_iter().find(|node| *node != self.node), None);
         while let Some(node) = next.take().filter(|_| asked.len() < HOPS_MAX) {
             // Another hop would wait for the whole lock timeout again (LR10).
@@ -263,8 +269,8 @@ impl Router {
             let body = request.encode();
             let waiting = self.ledger.note_request(&request, node);
             let sent_ns = waiting.is_some().then(|| self.clock.monotonic_ns());
-            let answer =
-                self.call(node, &body, wait_max, super::traces::sending(&request, shard, node)).await;
+            let span = super::traces::sending(&request, shard, node);
+            let answer = self.call(node, &body, grant.as_ref(), wait_max, span).await;
             has_queued = sent_ns.is_some_and(|ns| self.clock.monotonic_ns() > ns + QUEUED_AFTER_NS);
             if let Ok((response, sent)) = &answer
                 && !self.ledger.note_response(&request, response, *sent)
@@ -329,24 +335,6 @@ impl Router {
         write(&self.routes).mark_stale(key);
     }
 
-    /// R6: what the replica here answers by itself to a read of the past.
-    fn here<'a, T: Send + 'a>(
-        &self,
-        who: ReadAs,
-        ask: impl FnOnce(&LocalShards) -> Result<T, Error>,
-    ) -> Option<BoxFuture<'a, Result<T, Error>>> {
-        if who.uncertain_to > who.ts || who.observed != Timestamp::MIN || self.local.is_alone() {
-            return None;
-        }
-        match ask(&self.local) {
-            Err(Error::NotLeader { .. } | Error::NotServed(_) | Error::Stopped(_)) => None,
-            answer => {
-                metrics::counter!("isochrone_reads_at_replica_total").increment(1);
-                Some(Box::pin(std::future::ready(answer)))
-            }
-        }
-    }
-
     /// Requests to shards that this node has sent to others.
     pub fn hops(&self) -> u64 {
         self.hops.load(Ordering::Relaxed)
@@ -357,18 +345,20 @@ impl Router {
         &self,
         node: NodeId,
         body: &[u8],
+        grant: Option<&PendingGrant>,
         wait_max: Duration,
         span: Option<isochrone_base::trace::Span>,
     ) -> Result<(Response, Timestamp), CallError> {
-        let mut payload = Vec::with_capacity(body.len() + 9);
+        let mut payload = Vec::with_capacity(body.len() + 64);
         super::traces::put_head(&mut payload, span.as_ref());
         self.hops.fetch_add(1, Ordering::Relaxed);
         put_ts(&mut payload, self.clock.last());
+        grant.inspect(|grant| grant.request.put(&mut payload));
         payload.extend_from_slice(body);
         let answer = self.network.call(node, Lane::Session, payload.into(), wait_max).await?;
         let (now, response) = super::take_stamp(answer).map_err(CallError::Lost)?;
         super::hear_clock(&self.clock, now).map_err(CallError::Lost)?;
-        let answer = self.decode(response).map(|response| (response, now));
+        let answer = self.decode(response, grant).map(|response| (response, now));
         answer.map_err(|e| CallError::Lost(format!("an answer that cannot be read: {e}")))
     }
 
@@ -387,7 +377,12 @@ impl Router {
         let _sent = self.network.send_on(node, Lane::Session, payload.into());
     }
 
-    fn decode(&self, answer: Bytes) -> Result<Response, DecodeError> {
+    /// Takes in the grant and the descriptors that come with a response.
+    fn decode(&self, answer: Bytes, pending: Option<&PendingGrant>) -> Result<Response, DecodeError> {
+        let (grant, answer) = Grant::split_off(answer)?;
+        if let Some((pending, grant)) = pending.zip(grant) {
+            pending.accept(grant);
+        }
         if answer.first() != Some(&REDIRECT) {
             return Response::decode(answer);
         }
@@ -419,15 +414,14 @@ macro_rules! expect {
 
 impl ShardClient for Router {
     fn get<'a>(&'a self, who: ReadAs, key: &'a [u8]) -> BoxFuture<'a, Result<Option<Seen>, Error>> {
-        if let Some(answer) = self.here(who, |local| local.get_here(who, key)) {
-            return answer;
+        match self.begin_read(who, key, |local| local.get_here(who, key)) {
+            Reading::Answered(answer) => Box::pin(std::future::ready(answer)),
+            Reading::Local => self.local.get(who, key),
+            Reading::Remote => {
+                let request = Request::Get { who, key: key.to_vec() };
+                Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Seen)))
+            }
         }
-        self.sampler.note_read(who.txn, key);
-        if self.leads(key) {
-            return self.local.get(who, key);
-        }
-        let request = Request::Get { who, key: key.to_vec() };
-        Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Seen)))
     }
 
     fn scan<'a>(
@@ -438,34 +432,33 @@ impl ShardClient for Router {
         rows_max: usize,
         bytes_max: usize,
     ) -> BoxFuture<'a, Result<Page, Error>> {
-        let here = |local: &LocalShards| local.scan_here(who, range, reverse, rows_max, bytes_max);
-        if !range.is_empty()
-            && let Some(answer) = self.here(who, here)
-        {
-            return answer;
+        if range.is_empty() {
+            return Box::pin(std::future::ready(Ok(Page::default())));
         }
         let at = if reverse { self.last_part(range) } else { range.start.clone() };
-        self.sampler.note_read(who.txn, &at);
-        if range.is_empty() || self.leads(&at) {
-            return self.local.scan(who, range, reverse, rows_max, bytes_max);
+        match self.begin_read(who, &at, |local| local.scan_here(who, range, reverse, rows_max, bytes_max)) {
+            Reading::Answered(answer) => Box::pin(std::future::ready(answer)),
+            Reading::Local => self.local.scan(who, range, reverse, rows_max, bytes_max),
+            Reading::Remote => {
+                let (rows_max, bytes_max) = (rows_max as u64, bytes_max as u64);
+                let request = Request::Scan { who, range: range.clone(), reverse, rows_max, bytes_max };
+                Box::pin(
+                    async move { self.ask(&at, request, ANSWER_WAIT_MAX, expect!(Response::Page)).await },
+                )
+            }
         }
-        let (rows_max, bytes_max) = (rows_max as u64, bytes_max as u64);
-        let request = Request::Scan { who, range: range.clone(), reverse, rows_max, bytes_max };
-        Box::pin(async move { self.ask(&at, request, ANSWER_WAIT_MAX, expect!(Response::Page)).await })
     }
 
     fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {
         let key = lookups.key();
-        // R6: single reads of the replica here need no hop, and no leader.
-        if self.here(who, |local| local.get_here(who, key)).is_some() {
-            return Box::pin(std::future::ready(Ok(Answers::default())));
+        match self.begin_read(who, key, |local| local.look_up_here(who, lookups)) {
+            Reading::Answered(answer) => Box::pin(std::future::ready(answer)),
+            Reading::Local => self.local.look_up(who, lookups),
+            Reading::Remote => {
+                let request = Request::LookUp(who, lookups.clone());
+                Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Answers)))
+            }
         }
-        self.sampler.note_read(who.txn, key);
-        if self.leads(key) {
-            return self.local.look_up(who, lookups);
-        }
-        let request = Request::LookUp(who, lookups.clone());
-        Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Answers)))
     }
 
     fn compute<'a>(

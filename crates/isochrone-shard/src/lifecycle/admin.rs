@@ -122,7 +122,12 @@ impl LocalShards {
     /// `Conflict`: its conditions do not hold. Others as for every request.
     pub async fn administer(&self, key: &[u8], mut admin: Admin) -> Result<(), Error> {
         let shard = self.shard_of(key)?;
-        if let Admin::Merge(MergeStep::Freeze, _) = admin {
+        let is_freeze = matches!(admin, Admin::Merge(MergeStep::Freeze, _));
+        let ends_leases = is_freeze && !bank::has("freeze-ignores-read-leases");
+        if ends_leases {
+            self.end_read_leases(&shard).await?;
+        }
+        if is_freeze {
             self.resolve_early(&shard);
         }
         let right = self.shards.right_half(&shard, &admin);
@@ -130,6 +135,9 @@ impl LocalShards {
             let mut g = shard.lock();
             if self.heard(shard.led(&g))?.is_none() {
                 return Err(Error::NotServed(format!("shard {} is not served yet", shard.id)));
+            }
+            if ends_leases && g.read_leases.are_out() {
+                return Err(Error::NotServed(format!("shard {} has given a read lease again", shard.id)));
             }
             if right.is_some_and(|right| !g.admits_commit(&right)) {
                 return Err(Error::Conflict(IN_THE_WAY.into()));

@@ -67,6 +67,7 @@ impl LocalShards {
         if s.lock().awaited_fence().is_some() {
             return Ok(()); // nothing was served, and the next leader may be able to fence where this one is not
         }
+        self.end_read_leases(&s).await?;
         // The next leader has no commit notices.
         self.resolve_early(&s);
         let term = self.heard(s.refuse_all())?;
@@ -158,6 +159,9 @@ impl Shard {
         }
         if !g.inflight.is_empty() {
             return Ok(Evaluated::Blocked(g.blocked(IDLE, Obstacle::Proposals)));
+        }
+        if let Some(blocked) = self.revoke_all(g) {
+            return Ok(Evaluated::Blocked(blocked)); // its reads are not in the cache yet (GR5)
         }
         // HO3.
         if g.repl.is_frozen() {

@@ -164,6 +164,9 @@ impl Shard {
         if let Some(p) = g.repl.prepared.values().filter(stays).find(|p| p.lies_across(&leaving)) {
             return Ok(Evaluated::Answer(Some(p.suspect())));
         }
+        if let Some(blocked) = self.revoke_all(g).filter(|_| !bank::has("split-ignores-read-leases")) {
+            return Ok(Evaluated::Blocked(blocked));
+        }
         let command = Command::Split { cut: cut.clone(), right, born_at: self.config.born_at };
         Ok(Evaluated::Propose(self.propose_plain(g, command, Timestamp::MIN), None))
     }

@@ -13,6 +13,7 @@ use crate::api::{Computed, Error, Page, ReadAs};
 use crate::reads::read::{Step, storage};
 use crate::reads::view::View;
 use crate::service::LocalShards;
+use crate::shard::Shard;
 
 /// Noticed pieces that make a part of some thousand rows.
 const BODIES_A_PART: usize = 8;
@@ -49,8 +50,9 @@ impl LocalShards {
         let page = match shard.scan_by(who, range, false, &mut read) {
             Ok(Step::Done(page)) => page,
             Ok(Step::Blocked(_) | Step::Limit(_)) => return Err(declined()),
+            // Under a grant this node would do alone what the leaders do side by side.
             Err(e @ Error::NotLeader { .. }) => {
-                shard.scan_as_replica_by(who, range, false, &mut read).map_err(|_| e)?
+                shard.scan_as_replica_by(Shard::may_follow, who, range, false, &mut read).map_err(|_| e)?
             }
             Err(e) => return Err(e),
         };

@@ -20,8 +20,9 @@
 //!       `closed_proposed`. So `low` of every later leaseholder is at least `c`, of both halves of a split, too.
 //!   F3  A replica believes `c` when its engine shows `i`: everything at or below `c` that will ever be is then visible here,
 //!       or stands here as prepared. Messages may be lost, doubled or late: every one is true forever.
-//!   F4  A replica answers at `T <= closed` only. Nothing foreign with `p <= T` stands on what is read, at a moment before the
-//!       engine is read; and the replica has not been replaced, nor its old versions collected, at a moment after.
+//!   F4  A replica answers only at `T <= closed`, or under a grant ([`crate::reads::grants`]). Nothing foreign with `p <= T`
+//!       stands on what is read, at a moment before the engine is read; and the replica has not been replaced, nor its old
+//!       versions collected, at a moment after. It leaves an uncertain read to the leaseholder, whose window may be narrower.
 //!
 //! F1 and F2 are what T7 needs: no version appears at or below a closed timestamp that anybody was told. They hold whatever
 //! clocks do; a bad clock costs freshness.
@@ -32,11 +33,10 @@ use std::collections::BTreeMap;
 
 use isochrone_base::{KeyRange, LogIndex, NodeId, ShardId, Timestamp, bank};
 use isochrone_kv::ScanOptions;
-use isochrone_storage::mvcc;
 
-use crate::api::{Error, Page, ReadAs, Seen};
+use crate::api::{Answers, Error, Lookups, Page, ReadAs, Seen};
 use crate::config::us;
-use crate::reads::read::{ReadPage, first_part, join, outside, storage};
+use crate::reads::read::{ReadPage, first_part, join, outside, row_for};
 use crate::reads::view::NoticedPieces;
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
@@ -126,6 +126,20 @@ impl Following {
     }
 }
 
+/// The check that a replica may read some keys: [`Shard::may_follow`] or [`Shard::may_answer`].
+pub(crate) type Admission = fn(&Shard, &mut Inner, ReadAs, &KeyRange) -> Result<(), Error>;
+
+impl Inner {
+    /// R6: must a reader at a replica leave these keys to the leaseholder, which waits for a prepare on them?
+    pub(crate) fn is_blocked(&self, who: ReadAs, keys: &KeyRange) -> bool {
+        let stops = |s: &PendingWrite| s.p() <= who.ts.max(who.uncertain_to);
+        match keys.is_point() {
+            true => self.pending_write_on(&keys.start, who.txn, stops).is_some(),
+            false => self.pending_write_in(keys, who.txn, stops).is_some(),
+        }
+    }
+}
+
 impl Shard {
     /// The leaseholder closes timestamps for a while, whether or not anything is written.
     pub(crate) fn want_closed(&self, g: &mut Inner) {
@@ -201,18 +215,28 @@ impl Shard {
         if who.ts < g.repl.gc_threshold {
             return Err(Error::BelowThreshold { ts: who.ts, threshold: g.repl.gc_threshold });
         }
-        let stops = |s: &PendingWrite| s.p() <= who.ts;
-        let blocked = match whole.is_point() {
-            true => g.pending_write_on(&whole.start, who.txn, stops).is_some(),
-            false => g.pending_write_in(whole, who.txn, stops).is_some(),
-        };
-        if blocked {
-            // R6. The leaseholder waits for it, and has it recovered.
+        if g.is_blocked(who, whole) {
             return Err(not_here);
         }
         g.following.served |= g.repl.quiet.is_none();
         self.touch();
         Ok(())
+    }
+
+    /// The same, or under a grant.
+    pub(crate) fn may_answer(&self, g: &mut Inner, who: ReadAs, whole: &KeyRange) -> Result<(), Error> {
+        match self.may_follow(g, who, whole) {
+            Err(Error::NotLeader { .. }) if self.is_granted(g, who, whole) => Ok(()),
+            closed => closed,
+        }
+    }
+
+    /// F4 for an error of the read itself.
+    fn unless_uncertain(&self, error: Error) -> Error {
+        match error {
+            Error::Uncertain(_) => Error::NotLeader { shard: self.id, leader: self.lock().leader },
+            error => error,
+        }
     }
 
     /// F4, after the engine was read.
@@ -234,11 +258,10 @@ impl Shard {
             if !g.repl.ranges.contains(key) {
                 return Err(self.not_here(key));
             }
-            self.may_follow(&mut g, who, &KeyRange::point(key))?;
+            self.may_answer(&mut g, who, &KeyRange::point(key))?;
         }
-        let version = mvcc::get_at(&self.reader(), key, who.ts).map_err(storage)?;
-        self.followed(who)?;
-        Ok(version.and_then(|v| v.value.map(|value| Seen { value, ts: v.ts })))
+        let row = row_for(&self.reader(), who, key).map_err(|e| self.unless_uncertain(e))?;
+        self.followed(who).map(|()| row)
     }
 
     /// R6 for the part of a range that lies in this shard.
@@ -250,7 +273,7 @@ impl Shard {
         rows_max: usize,
         bytes_max: usize,
     ) -> Result<Page, Error> {
-        self.scan_as_replica_by(who, range, reverse, &mut |view, who, part| {
+        self.scan_as_replica_by(Shard::may_answer, who, range, reverse, &mut |view, who, part| {
             self.page(view, who, part, ScanOptions { reverse, rows_max }, bytes_max)
         })
     }
@@ -258,6 +281,7 @@ impl Shard {
     /// The same, however the rows are read.
     pub(crate) fn scan_as_replica_by(
         &self,
+        admit: Admission,
         who: ReadAs,
         range: &KeyRange,
         reverse: bool,
@@ -267,10 +291,11 @@ impl Shard {
             let mut g = self.lock();
             let here =
                 first_part(range, &g.repl.ranges, reverse).ok_or_else(|| self.not_here(&range.start))?;
-            self.may_follow(&mut g, who, &here)?;
+            admit(self, &mut g, who, &here)?;
             here
         };
-        let mut page = read(&self.view_with(NoticedPieces::default(), who.ts), who, &here)?;
+        let view = self.view_with(NoticedPieces::default(), who.ts);
+        let mut page = read(&view, who, &here).map_err(|e| self.unless_uncertain(e))?;
         page.rest = join(page.rest, outside(range, &here, reverse), reverse);
         self.followed(who)?;
         Ok(page)
@@ -348,9 +373,12 @@ impl LocalShards {
 
     /// R6: this node's replica answers, if it can. `NotLeader`, `NotServed`: ask the leaseholder.
     pub fn get_here(&self, who: ReadAs, key: &[u8]) -> Result<Option<Seen>, Error> {
-        let shard = self.shards.of_key(key);
-        let none = || Error::NotServed(format!("no shard of this node holds key {key:02x?}"));
-        shard.ok_or_else(none)?.get_as_replica(who, key)
+        self.shard_of(key)?.get_as_replica(who, key)
+    }
+
+    /// R6: the same for a batch.
+    pub fn look_up_here(&self, who: ReadAs, lookups: &Lookups) -> Result<Answers, Error> {
+        self.shard_of(lookups.key())?.look_up_as_replica(who, lookups)
     }
 
     /// R6: the same for a range.

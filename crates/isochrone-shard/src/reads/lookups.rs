@@ -51,6 +51,16 @@ impl Lookups {
     pub fn key(&self) -> &[u8] {
         self.keys.first().or(self.ranges.first().map(|range| &range.start)).map_or(&[], Vec::as_slice)
     }
+
+    /// A range that holds all its keys and ranges.
+    fn hull(&self) -> KeyRange {
+        let ends = [self.keys.iter().min(), self.keys.iter().max()];
+        let points = Vec::from_iter(ends.into_iter().flatten().map(|key| KeyRange::point(key)));
+        let all = || points.iter().chain(&self.ranges);
+        let end = all().map(|range| &range.end).max_by_key(|end| (end.is_empty(), *end));
+        let start = all().map(|range| &range.start).min();
+        KeyRange { start: start.cloned().unwrap_or_default(), end: end.cloned().unwrap_or_default() }
+    }
 }
 
 /// The answers to [`Lookups`], in their order. One that is `None`, or missing at the end, was left out.
@@ -100,6 +110,28 @@ impl Shard {
             self.record_pages(who, lookups, visible, &unlisted, &mut answers.pages)?;
         }
         Ok(self.still_serving(term, who.ts)?.map_or(Step::Done(answers), Step::Blocked))
+    }
+
+    /// R6 for a batch. One check of its hull stands for those of its lookups.
+    pub(crate) fn look_up_as_replica(&self, who: ReadAs, lookups: &Lookups) -> Result<Answers, Error> {
+        let hull = lookups.hull();
+        let here = {
+            let g = &mut *self.lock();
+            if !g.repl.ranges.contains(lookups.key()) {
+                return Err(self.not_here(lookups.key()));
+            }
+            if self.may_answer(g, who, &hull).is_err() {
+                // Single reads of the past pass a prepare between them, and need no leader.
+                return self.may_follow(g, who, &KeyRange::point(lookups.key())).map(|()| Answers::default());
+            }
+            g.repl.ranges.clone()
+        };
+        let view = &self.view_with(NoticedPieces::default(), who.ts);
+        let is_here =
+            Vec::from_iter(lookups.keys.iter().take(Lookups::COUNT_MAX).map(|key| here.contains(key)));
+        let mut batch = Batch { shard: self, view, who, lookups, bytes_left: lookups.bytes_max };
+        let answers = Answers { rows: batch.rows(&is_here), pages: batch.pages(&here) };
+        self.followed(who).map(|()| answers)
     }
 
     /// RD1 for pages that were read after `visible` changes, without the noticed pieces in `unlisted`.

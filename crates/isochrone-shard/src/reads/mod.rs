@@ -3,6 +3,7 @@
 pub mod changes;
 pub(crate) mod compute;
 pub mod follower;
+pub mod grants;
 pub(crate) mod lookups;
 pub(crate) mod overtaken;
 pub mod quiet;

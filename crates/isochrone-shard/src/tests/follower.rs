@@ -19,14 +19,17 @@ fn state(w: &World, shard: ShardId) -> ShardState {
 }
 
 /// A replica on another node that applies what a test lets it.
-struct Replica {
-    follower: Follower,
-    client: LocalShards,
+pub(super) struct Replica {
+    pub(super) follower: Follower,
+    pub(super) client: LocalShards,
 }
 
 impl Replica {
     fn new(w: &World) -> Replica {
-        let follower = follower(w);
+        Replica::of(w, follower(w))
+    }
+
+    pub(super) fn of(w: &World, follower: Follower) -> Replica {
         for shard in [LEFT, RIGHT] {
             follower.shards.follow(shard, Some(LEADER));
         }
@@ -40,7 +43,7 @@ impl Replica {
     }
 
     /// Applies the next `n` entries.
-    fn apply(&self, w: &World, shard: ShardId, n: usize) {
+    pub(super) fn apply(&self, w: &World, shard: ShardId, n: usize) {
         let log = w.log.state().logs.get(&shard).cloned().unwrap_or_default();
         let applied = self.applied(shard);
         let next: Vec<_> = log.into_iter().filter(|e| e.0 > applied).take(n).collect();

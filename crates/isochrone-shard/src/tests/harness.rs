@@ -621,13 +621,18 @@ pub(super) struct Follower {
 
 /// Another replica of both shards, which has applied nothing yet.
 pub(super) fn follower(w: &World) -> Follower {
+    follower_with(Arc::new(ManualClock::new(1)), w.config.clone())
+}
+
+/// The same with this clock and these settings.
+pub(super) fn follower_with(clock: Arc<ManualClock>, config: Config) -> Follower {
     let engine = MemEngine::new();
     let new = |(shard, range)| NewShard { shard, range, voters: VOTERS.to_vec(), applied: INIT_INDEX };
     let ranges = [(LEFT, KeyRange::new(*b"", *b"m")), (RIGHT, KeyRange::new(*b"m", *b""))].map(new);
     Shards::bootstrap(&engine, &ranges).unwrap();
     engine.flush().unwrap();
-    let hlc = Arc::new(Hlc::new(Arc::new(ManualClock::new(1)), Timestamp::MIN));
-    let shards = Shards::open(Arc::new(engine.clone()), OTHER, hlc.clone(), w.config.clone()).unwrap();
+    let hlc = Arc::new(Hlc::new(clock, Timestamp::MIN));
+    let shards = Shards::open(Arc::new(engine.clone()), OTHER, hlc.clone(), config).unwrap();
     Follower { engine, hlc, shards }
 }
 

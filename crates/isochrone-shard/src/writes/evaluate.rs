@@ -236,6 +236,9 @@ impl Shard {
                 newest = newest.max(c);
                 resolutions.push(early_resolution(noticed, c));
             }
+            if let Some(blocked) = self.revoke_for(g, &piece.writes) {
+                return Ok(Evaluated::Blocked(blocked));
+            }
             let keys = piece.writes.iter().map(|w| w.key.clone()).collect();
             let seq = g.register(piece.txn, Some((piece.txn, piece.piece)), keys);
             Latched { shard: self, term, seq }
@@ -299,6 +302,11 @@ impl Shard {
                 .chain([piece.candidate, closed.next(), newest.next()])
                 .max()
                 .expect("the candidate at least");
+            let validates_again =
+                if one_step { piece.validated_elsewhere } else { piece.mode == Mode::AtCandidate };
+            if validates_again && closed >= piece.candidate {
+                g.recent_writes.pause(self.clock.monotonic_ns());
+            }
             let to_p = (one_step || piece.mode == Mode::AtMax) && !bank::has("validated-to-candidate");
             upto = if to_p { p } else { piece.candidate };
             if p > piece.max_ts {

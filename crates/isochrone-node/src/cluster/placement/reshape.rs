@@ -78,7 +78,9 @@ impl Cluster {
         keys: RangeSet,
     ) -> BoxFuture<'a, Result<(), Error>> {
         let leader = shard.leader.unwrap_or(self.identity.node);
-        Box::pin(async move { self.order(leader, &Call::SplitOff(keys, shard.epoch), STEP_WAIT_MAX).await })
+        // The leader may pause for a second first.
+        let wait_max = STEP_WAIT_MAX + SECOND;
+        Box::pin(async move { self.order(leader, &Call::SplitOff(keys, shard.epoch), wait_max).await })
     }
 
     /// The same before a repair. The leader may have to read the whole shard.
@@ -98,6 +100,9 @@ impl Cluster {
             let shard = shard.filter(|s| self.version().has(version::RANGE_SETS) && s.meta().epoch == epoch);
             shard.ok_or_else(|| Error::Unavailable("the shard has changed".into()))
         };
+        unchanged()?;
+        // These splits come in quick succession, and each copies the shard's tombstones.
+        self.local.pace_split(keys.start()).await.map_err(error)?;
         let shard = unchanged()?;
         if shard.meta().ranges != keys {
             return self.split_here(Cut::Around(keys)).await;

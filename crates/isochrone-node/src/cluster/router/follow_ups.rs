@@ -61,7 +61,7 @@ impl Router {
         if node == self.node {
             return self.local.follow_up(items).await;
         }
-        match self.call(node, &Request::FollowUps(items).encode(), ANSWER_WAIT_MAX, None).await {
+        match self.call(node, &Request::FollowUps(items).encode(), None, ANSWER_WAIT_MAX, None).await {
             Ok((Response::EachDone(done), _)) => done,
             _ => Vec::new(),
         }
