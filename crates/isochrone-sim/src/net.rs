@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::hash::fnv64;
-use isochrone_base::version::{GUARDS, HUBS, LOCK_RECLAIMS, OLDEST, RELAYS};
+use isochrone_base::version::{GUARDS, HUBS, LOCK_RECLAIMS, OLDEST, READ_GRANTS, RELAYS};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
@@ -469,6 +469,7 @@ fn version_of(payload: &Bytes) -> u32 {
         Ok((Kind::StampedUnlock, _)) => return LOCK_RECLAIMS,
         Ok((Kind::News, news)) => news.first().copied(),
         Ok((Kind::Call, call)) if matches!(call.get(1), Some(28..=30)) => return HUBS,
+        Ok((Kind::Call, call)) if call.get(1) == Some(&31) => return READ_GRANTS,
         Ok((Kind::Call, call)) if call.first() > Some(&LAST_CALL_OF_VERSION_2) => return GUARDS,
         Ok((Kind::Call | Kind::Routes | Kind::Quiet, _)) => Some(2),
         Ok((Kind::Unlock, request)) => request.first().copied(),

@@ -396,6 +396,8 @@ pub struct Tuning {
     pub recover_after_ms: u64,
     /// How far behind the clock closed timestamps follow, in milliseconds.
     pub closed_lag_ms: u64,
+    /// Followers get a lease with their first read of an unwritten index, so that every workload meets leases.
+    pub leases_at_once: bool,
     /// Versions older than this are collected, in milliseconds.
     pub ttl_ms: u64,
     /// Proposals that may wait for a Raft loop.
@@ -421,6 +423,7 @@ impl Tuning {
         answer_wait_permille: 600,
         recover_after_ms: 1_000,
         closed_lag_ms: 700,
+        leases_at_once: false,
         ttl_ms: 5_000,
         proposals_max: isochrone_consensus::PROPOSALS_MAX,
         staged_rows: 4_096,
@@ -445,6 +448,7 @@ impl Tuning {
             staged_rows: pick(&[1, 2, 4_096, 4_096]) as usize,
             backlog_bytes_max: pick(&[4 << 10, 64 << 20]) as usize,
             job_delay_ms_max: pick(&[2, 20, 200]),
+            leases_at_once: pick(&[0, 1, 1]) == 1,
         }
     }
 
@@ -464,6 +468,8 @@ impl Tuning {
                 floor_lag: Duration::from_millis(self.floor_lag_ms),
                 recover_after: Duration::from_millis(self.recover_after_ms),
                 closed_lag: Duration::from_millis(self.closed_lag_ms),
+                read_lease_after: usual.shard.read_lease_after * u32::from(!self.leases_at_once),
+                read_lease_reads: if self.leases_at_once { 1 } else { usual.shard.read_lease_reads },
                 dead_spans: isochrone_storage::mvcc::DeadSpanLimits::TINY,
                 ..usual.shard
             },

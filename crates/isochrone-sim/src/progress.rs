@@ -13,7 +13,7 @@ use isochrone_base::NodeId;
 
 use crate::world::Found;
 
-const STALL_MAX: Duration = Duration::from_secs(3);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(3);
 const RECOVERY: Duration = Duration::from_secs(10);
 /// Near the usual time is twice that, once more for each hop between two nodes, and this.
 const MARGIN: Duration = Duration::from_millis(10);

@@ -28,6 +28,7 @@ pub mod entries;
 pub mod exclusion;
 mod filter;
 pub mod frozen;
+pub mod grants;
 pub mod half_failures;
 pub mod hubs;
 pub mod index_reads;

@@ -4,7 +4,7 @@ use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
 use crate::script::{
-    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, frozen,
+    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, frozen, grants,
     half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races,
     reclaims, repairs, sequences, sessions, slots, topics, upgrades, write_skew,
 };
@@ -62,6 +62,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("frozen-follower-rests", frozen::hibernating_followers),
     ("repair-copies-a-whole-group", repairs::node_is_lost::<false>),
     ("repair-parts-tenants", repairs::node_is_lost::<true>),
+    ("writer-ignores-read-leases", grants::write_under_a_lease),
+    ("failed-holder-keeps-its-leases", grants::deaf_holder),
     ("lease-does-not-end", races::paused_leader),
     ("clock-sleeps", races::sleeping_leader),
     ("lease-is-never-extended", leases::meta_range_stalls),

@@ -24,6 +24,8 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("commit-at-own-p", Scenario::Cluster),
     ("follower-believes-early", Scenario::Cluster),
     ("follower-ignores-closed", Scenario::Cluster),
+    ("grant-ignores-the-lag", Scenario::Cluster),
+    ("grant-passes-prepares", Scenario::Cluster),
     ("lock-trusted", Scenario::Cluster),
     ("moved-up-without-validation", Scenario::Cluster),
     ("prepare-evaluated-again", Scenario::Cluster),

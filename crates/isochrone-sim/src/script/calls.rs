@@ -11,6 +11,7 @@ use std::sync::{Mutex, MutexGuard};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_net::CallError;
 use isochrone_node::cluster::message::Kind;
+use isochrone_shard::reads::grants::GrantRequest;
 use isochrone_shard::wire::Request;
 
 use super::{Stage, account_key};
@@ -107,7 +108,9 @@ impl Calls {
 pub(super) fn request(payload: &Bytes) -> Option<Request> {
     match Kind::split(payload).ok()? {
         // It follows eight bytes of the sender's clock.
-        (Kind::Shard, body) if body.len() >= 8 => Request::decode(body.slice(8..)).ok(),
+        (Kind::Shard, body) if body.len() >= 8 => {
+            Request::decode(GrantRequest::split_off(body.slice(8..)).ok()?.1).ok()
+        }
         (Kind::Unlock, body) => Request::decode(body).ok().filter(|r| matches!(r, Request::Notice(..))),
         _ => None,
     }

@@ -1,5 +1,6 @@
 //! Snapshots in a region that is large enough for a hub (OB7 to OB10), and what they cost.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, NodeId};
@@ -25,7 +26,7 @@ const MS: Duration = Duration::from_millis(1);
 const POLL: u8 = 29;
 const REVOKE: u8 = 30;
 
-fn is_call(payload: &Bytes, tag: u8) -> bool {
+pub(super) fn is_call(payload: &Bytes, tag: u8) -> bool {
     matches!(Kind::split(payload), Ok((Kind::Call, body)) if body.get(1) == Some(&tag))
 }
 
@@ -40,7 +41,7 @@ fn only(is_chosen: bool, action: Action, payload: &Bytes) -> Action {
     }
 }
 
-async fn observed(node: &Node) -> Box<dyn KvTxn> {
+pub(super) async fn observed(node: &Node) -> Box<dyn KvTxn> {
     let options = TxnOptions { isolation: Isolation::RepeatableRead, ..TxnOptions::default() };
     let mut txn = node.store.begin(options);
     txn.observe().await;
@@ -86,7 +87,7 @@ impl Stage {
         })
     }
 
-    fn commit_at(&mut self, gateway: NodeId, value: i64) -> Result<(), String> {
+    pub(super) fn commit_at(&mut self, gateway: NodeId, value: i64) -> Result<(), String> {
         self.succeeds("a commit", self.begin_commit(gateway, value))
     }
 
@@ -333,7 +334,7 @@ pub fn messages(seed: u64, nodes: u32, loads: &[Load]) -> Result<Vec<f64>, Strin
     };
     let idle = sent_in_a_period(&mut stage)?;
     let measure = |&Load { clients, writes }| {
-        let client = |node: std::sync::Arc<Node>| async move {
+        let client = |node: Arc<Node>| async move {
             let (end_ns, mut done) = (node.clock.monotonic_ns() + PERIOD.as_nanos() as u64, 0);
             while node.clock.monotonic_ns() < end_ns {
                 let mut txn = observed(&node).await;
@@ -347,8 +348,9 @@ pub fn messages(seed: u64, nodes: u32, loads: &[Load]) -> Result<Vec<f64>, Strin
             }
             Ok(done)
         };
-        // A client at the leader or the hub would be quicker and cheaper than the others.
-        let gateways = (1..nodes).map(NodeId).filter(|node| !stage.leads(*node, &account_key(0)));
+        // A client at a replica or the hub would be quicker and cheaper than the others.
+        let has_replica = |node: &Arc<Node>| node.local.shards().of_key(&account_key(0)).is_some();
+        let gateways = (1..nodes).map(NodeId).filter(|node| !stage.node(*node).is_some_and(has_replica));
         let parts = Vec::from_iter(gateways.take(clients).map(|node| stage.spawn(node, client)));
         let sent = sent_in_a_period(&mut stage)?;
         let done = parts.into_iter().map(|part| stage.succeeds("a client", part)).sum::<Result<i64, _>>()?;

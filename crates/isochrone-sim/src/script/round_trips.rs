@@ -9,11 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use isochrone_base::{Key, NodeId, ordered};
+use isochrone_base::{Key, NodeId, keyspace, ordered};
 use isochrone_kv::{ClockWaits, Error, KvStore, KvTxn, Lock, Read, Snapshot, TxnOptions};
 use isochrone_node::Node;
 
-use super::{LEDGER_TABLE, Stage, account_key, bytes};
+use super::{ACCOUNT_TABLE, LEDGER_TABLE, Stage, account_key, bytes};
 use crate::time::sleep;
 use crate::workload::sql::Client;
 
@@ -27,6 +27,8 @@ const ELSEWHERE: NodeId = NodeId(2);
 const SHARDS: u64 = 100;
 /// Leases of what is read are renewed while it is read: a shard is warm after this.
 const WARM_READS: usize = 8;
+/// So many take more than a second at another node, and earn a read lease.
+const LEASE_READS: usize = 30;
 
 /// What is measured.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -41,6 +43,10 @@ pub enum Statement {
     OneShard,
     /// A row in each of so many shards written in one statement.
     Shards(u64),
+    /// As [`Statement::PointRead`], after many reads of its table without a write.
+    LeasedRead,
+    /// As [`Statement::Write`], after the same.
+    LeasedWrite,
 }
 
 /// Round trips of a statement, where the gateway leads everything, and where another node does. Those of the
@@ -55,7 +61,7 @@ pub struct Cost {
 
 /// A row in each of the shards.
 fn key(n: u64) -> Key {
-    let mut key = isochrone_base::keyspace::index_prefix(LEDGER_TABLE + 1, 0);
+    let mut key = keyspace::index_prefix(LEDGER_TABLE + 1, 0);
     ordered::put_u64(&mut key, n);
     key
 }
@@ -144,14 +150,25 @@ pub fn measure(seed: u64, remote: bool) -> Result<Vec<(Statement, Cost)>, String
         Statement::Shards(2),
         Statement::Shards(10),
         Statement::Shards(SHARDS),
+        Statement::LeasedRead,
+        Statement::LeasedWrite,
     ];
     for statement in all {
         // What the statement before has prepared is resolved behind its answer.
         stage.wait(10 * ROUND_TRIP)?;
         // Whoever leads knows the present, and who asks knows where.
-        for _ in 0..WARM_READS {
-            run(&mut stage, Statement::PointRead)?;
-        }
+        let (row, reads) = match statement {
+            Statement::LeasedRead | Statement::LeasedWrite => (account_key(0), LEASE_READS),
+            // Another table of the same shard.
+            _ => (keyspace::index_prefix(ACCOUNT_TABLE - 1, 0), WARM_READS),
+        };
+        let warm = stage.spawn(GATEWAY, move |node| async move {
+            for _ in 0..reads {
+                node.store.begin(TxnOptions::default()).get(&row, Lock::None).await?;
+            }
+            Ok(())
+        });
+        stage.succeeds("the first reads", warm)?;
         let (statements, commit) = run(&mut stage, statement)?;
         let trips = |took| trips(took).map_err(|e| format!("{statement:?}, remote {remote}: {e}"));
         costs.push((statement, Cost { statements: trips(statements)?, commit: trips(commit)? }));
@@ -175,15 +192,17 @@ fn run(stage: &mut Stage, statement: Statement) -> Result<(Duration, Duration), 
 }
 
 async fn statements(node: &Arc<Node>, statement: Statement) -> Result<Box<dyn KvTxn>, Error> {
-    let read_only = statement == Statement::PointRead;
+    let read_only = matches!(statement, Statement::PointRead | Statement::LeasedRead);
     let snapshot = match statement {
         Statement::PastRead => Snapshot::At(node.clock.physical().minus_micros(2_000_000)),
         _ => Snapshot::Now,
     };
     let mut txn = node.store.begin(TxnOptions { read_only, snapshot, ..TxnOptions::default() });
     match statement {
-        Statement::PointRead | Statement::PastRead => drop(txn.get(&account_key(0), Lock::None).await?),
-        Statement::Write => txn.put(account_key(0), Some(bytes(1)))?,
+        Statement::PointRead | Statement::PastRead | Statement::LeasedRead => {
+            txn.get(&account_key(0), Lock::None).await?;
+        }
+        Statement::Write | Statement::LeasedWrite => txn.put(account_key(0), Some(bytes(1)))?,
         Statement::OneShard => {
             for id in [0, 1] {
                 txn.get(&account_key(id), Lock::Exclusive).await?;

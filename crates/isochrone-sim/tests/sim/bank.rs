@@ -162,3 +162,10 @@ fn clusters_of_every_older_version_are_upgraded() {
         run(options).unwrap_or_else(|failure| panic!("{failure}"));
     }
 }
+
+/// The workloads read under snapshot grants, and their checkers see what is wrong with those.
+#[test]
+#[ignore = "soak: searches seeds"]
+fn wrong_snapshot_grants_are_found() {
+    ["grant-ignores-the-lag", "grant-passes-prepares"].into_iter().for_each(search);
+}

@@ -9,7 +9,7 @@ use isochrone_sim::{Fault, Options, Workload, run};
 use crate::{seeds, soak_seeds};
 
 fn costs_as_on_nine_nodes(nodes: u32) {
-    let loads = [(7, false), (7, true), (100, false), (100, true), (1, false)];
+    let loads = [(5, false), (5, true), (100, false), (100, true), (1, false)];
     let loads = loads.map(|(clients, writes)| Load { clients, writes });
     let [few, many] = [9, nodes].map(|nodes| messages(1, nodes, &loads).unwrap());
     println!("{loads:?}\n9 nodes: {few:.1?}\n{nodes} nodes: {many:.1?}");

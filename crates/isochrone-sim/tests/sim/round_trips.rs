@@ -20,6 +20,8 @@ fn one_quorum_round_for_every_commit() {
                 (Shards(2), 0, 1),
                 (Shards(10), 0, 1),
                 (Shards(100), 0, 1),
+                (LeasedRead, 0, 0),
+                (LeasedWrite, 0, 1),
             ],
         ),
         // One more to the leader; a statement that reads or locks asks it, too.
@@ -33,6 +35,8 @@ fn one_quorum_round_for_every_commit() {
                 (Shards(2), 0, 2),
                 (Shards(10), 0, 2),
                 (Shards(100), 0, 2),
+                (LeasedRead, 0, 0),
+                (LeasedWrite, 0, 3),
             ],
         ),
     ] {
