@@ -14,6 +14,10 @@ them and an index, within one tenant. In the unaligned one each table has anothe
 can keep it together. Each workload first runs for --warm-up seconds, in which placement may follow it. A
 ratio is to the next smaller cluster, and the busiest node's processor time is a multiple of the mean.
 
+The part hot writes within tenants on the largest capped cluster. First all tenants are equally busy, then the
+first quarter has four fifths of the transactions, and then the last quarter. Each of these phases lasts for
+--warm-up seconds, and a row shows how placement follows it in one run.
+
 Costs are per transaction, over all servers. Needs PostgreSQL 15's server, pgbench and sysbench.
 """
 
@@ -21,6 +25,7 @@ import argparse
 import contextlib
 import statistics
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import headline
@@ -34,6 +39,7 @@ PERIOD_US = 20_000
 TENANTS, CLIENTS = 8, 4
 ACCOUNTS_PER_TENANT, TENANT_RANGE_BYTES = 2_000, 1 << 20
 COLUMNS = "Workload|Nodes|Per second|Ratio|Busiest node|CPU, µs|Log entries|Messages"
+HOT_COLUMNS = "Hot tenants|Second|Per second|Busiest node|Log entries|Splits, moves and merges|New leaders"
 
 SCHEMA = """
     CREATE TABLE accounts (tenant int, id int, balance bigint, note text, PRIMARY KEY (tenant, id));
@@ -44,6 +50,12 @@ DRAW = f"""
     \\set other random(1, :tenants)
     \\set account random(1, {ACCOUNTS_PER_TENANT})
 """
+HOT = "\\set tenant CASE WHEN random(1, 5) = 1 THEN :tenant ELSE {} END\n".format
+PHASES = {
+    "none": "",
+    "the first quarter": HOT("random(1, :tenants / 4)"),
+    "the last quarter": HOT(":tenants + 1 - random(1, :tenants / 4)"),
+}
 WRITE = """
     BEGIN ISOLATION LEVEL READ COMMITTED;
     UPDATE accounts SET balance = balance + 1 WHERE tenant = :tenant AND id = :account;
@@ -89,40 +101,47 @@ def load_tenants(system: System, tenants: int) -> None:
     system.settle()
 
 
-def measure(system: System, script: str, options: argparse.Namespace) -> list[tuple[Run, float]]:
-    """The warm-up and then the runs, each with the load of its busiest node."""
+@contextlib.contextmanager
+def capped_cluster(binary: Path, size: int, options: argparse.Namespace) -> Iterator[System]:
+    quota = int(options.share * PERIOD_US)
+    limits = {"cpu.max": f"{quota} {PERIOD_US}", "cpu.cfs_period_us": PERIOD_US, "cpu.cfs_quota_us": quota}
+    with (
+        cgroups(options.cgroup or own_cgroup("cpu"), size, limits) as groups,
+        isochrone("Isochrone", binary.resolve(), size) as system,
+    ):
+        load_tenants(system, TENANTS * size)
+        confine(system, groups)
+        yield system
+
+
+def measure(system: System, script: str, seconds: int) -> tuple[Run, float]:
+    """A run, and the load of its busiest node."""
     with tempfile.NamedTemporaryFile("w") as file:
         print(DRAW, script, file=file, flush=True)
         command = f"pgbench -n -Mprepared -c{CLIENTS} -Dtenants={TENANTS * len(system.pids)} --max-tries=0"
-
-        def run_for(seconds: int) -> tuple[Run, float]:
-            before = system.processor_times()
-            run = drive(
-                system,
-                lambda _, port: [*command.split(), f"-T{seconds}", f"-f{file.name}", system.address(port)],
-            )
-            used = [now - then for now, then in zip(system.processor_times(), before)]
-            return run, max(used) / statistics.mean(used)
-
-        return [run_for(seconds) for seconds in [options.warm_up, *[options.seconds] * options.runs]]
+        before = system.processor_times()
+        run = drive(
+            system, lambda _, port: [*command.split(), f"-T{seconds}", f"-f{file.name}", system.address(port)]
+        )
+        used = [now - then for now, then in zip(system.processor_times(), before)]
+        return run, max(used) / statistics.mean(used)
 
 
-def capped(options: argparse.Namespace) -> None:
-    print(f"\nNodes that are capped at {options.share:.0%} of a core:\n")
+def require_writes(system: System, written: int) -> None:
+    require(system, f"sum(balance) = {written} FROM accounts")
+    require(system, f"sum(amount) = {written} FROM ledger")
+
+
+def capped(binary: Path, options: argparse.Namespace) -> None:
+    print(f"\nNodes of {binary} that are capped at {options.share:.0%} of a core:\n")
     headline.print_heading(COLUMNS)
-    quota = int(options.share * PERIOD_US)
-    limits = {"cpu.max": f"{quota} {PERIOD_US}", "cpu.cfs_period_us": PERIOD_US, "cpu.cfs_quota_us": quota}
     smaller: dict[str, float] = {}
     for size in options.sizes:
-        with (
-            cgroups(options.cgroup or own_cgroup("cpu"), size, limits) as groups,
-            isochrone("Isochrone", options.binary.resolve(), size) as system,
-        ):
-            load_tenants(system, TENANTS * size)
-            confine(system, groups)
+        with capped_cluster(binary, size, options) as system:
             written = 0
             for name, script in WORKLOADS.items():
-                runs = measure(system, script, options)
+                lengths = [options.warm_up, *[options.seconds] * options.runs]
+                runs = [measure(system, script, seconds) for seconds in lengths]
                 written += sum(run.transactions for run, _ in runs if script != READ)
                 run, busiest = sorted(runs[1:], key=lambda each: each[0].rate)[options.runs // 2]
                 cpu, entries, messages = (
@@ -132,12 +151,26 @@ def capped(options: argparse.Namespace) -> None:
                 costs = f"{busiest:.2f} | {cpu:.0f} | {entries:.2f} | {messages:.1f}"
                 print(f"| {name} | {size} | {run.rate:.0f} | {ratio} | {costs} |", flush=True)
                 smaller[name] = run.rate
-            require(system, f"sum(balance) = {written} FROM accounts")
-            require(system, f"sum(amount) = {written} FROM ledger")
+            require_writes(system, written)
+
+
+def hot(options: argparse.Namespace) -> None:
+    print(f"\nChanging tenants on {max(options.sizes)} capped nodes:\n")
+    headline.print_heading(HOT_COLUMNS)
+    with capped_cluster(options.binary, max(options.sizes), options) as system:
+        written = 0
+        for name, draw in PHASES.items():
+            for second in range(options.seconds, options.warm_up + 1, options.seconds):
+                run, busiest = measure(system, draw + WRITE("tenant"), options.seconds)
+                written += run.transactions
+                costs = f"{run.rate:.0f} | {busiest:.2f} | {run.costs['entries'] / run.transactions:.2f}"
+                changes = f"{run.costs['steps']} | {run.costs['elections']}"
+                print(f"| {name} | {second} | {costs} | {changes} |", flush=True)
+        require_writes(system, written)
 
 
 def main() -> None:
-    parts = ["one-shard", "by-size", "split-at", "capped"]
+    parts = ["one-shard", "by-size", "split-at", "capped", "hot"]
     parser = headline.argument_parser(__doc__, parts)
     parser.add_argument("--sizes", type=int, nargs="+", default=[1, 3, 9], help="of the capped clusters")
     parser.add_argument("--share", type=float, default=0.15, help="of a core, for each capped node")
@@ -150,7 +183,10 @@ def main() -> None:
         parser.error("sizes, runs and the warm-up must be positive, and the share at least 0.05")
     for part in options.parts:
         if part == "capped":
-            capped(options)
+            for binary in filter(None, [options.before, options.binary]):
+                capped(binary, options)
+        elif part == "hot":
+            hot(options)
         else:
             against_postgres(part, options)
 

@@ -66,6 +66,8 @@ class System:
                 page = answer.read().decode()
             total["entries"] += number(r"^isochrone_consensus_proposals_total (\d+)", page)
             total["messages"] += number(r'^isochrone_net_frames_total\{.*"out"\} (\d+)', page)
+            total["steps"] += number(r"^isochrone_placement_(?:merges|moves|splits)_total\S* (\d+)", page)
+            total["elections"] += number(r"^isochrone_consensus_elections_won_total (\d+)", page)
             total["leaders lost"] += number(r"^isochrone_consensus_leaderships_lost_total (\d+)", page)
         return total
 
