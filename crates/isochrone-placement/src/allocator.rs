@@ -331,7 +331,9 @@ impl<'a> Allocator<'a> {
             }
             Step::Merge(all) => {
                 let (home, mut there) = (self.survey.destination(&shards[all[0]]), Vec::new());
-                let is_open = home.iter().all(|node| self.survey.nodes[node].is_available());
+                // A shard that is about to move is no place to gather others.
+                let is_open = home.iter().all(|node| self.survey.nodes[node].is_available())
+                    && !self.plan.moves.contains_key(&shards[all[0]].at.shard);
                 for &at in &all {
                     let voters = &shards[at].at.members.voters;
                     if voters == home {

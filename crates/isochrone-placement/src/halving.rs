@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //!   PL8  A repair copies about `range_max_bytes` of a grouped shard at a time. No tenant is parted for that
-//!        while the samples show a cheap cut between tenants.
+//!        while the samples show a cheap and even cut between tenants.
 //!   PL9  A repair waits for halvings for [`WAIT_MAX`] in all, and for the one that is under way then.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +26,8 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 pub struct Halving {
     /// The shard.
     pub shard: Descriptor,
-    /// The keys of one half. With all its keys, the leader measures the shard, and splits it in the middle if
-    /// it is [too large](Halving::is_needed).
+    /// The proposed half, or all its keys. Unless they have a quarter to three quarters of its bytes, the leader
+    /// measures the shard, and splits it in the middle if it is [too large](Halving::is_needed).
     pub keys: RangeSet,
 }
 

@@ -46,12 +46,13 @@ pub(super) enum Call {
     LogEnds,
     /// Make your replica the whole group.
     Force(ShardId),
-    /// Answer: your samples of transactions, and your processor time. This and the next two are of cluster
+    /// Answer: your samples of transactions, and your processor time. This and the next three are of cluster
     /// version 4.
     Traffic,
-    /// Part these keys from the others of their shard, which you lead, if it still has this epoch. With all
-    /// its keys: halve it, if it is too large for a repair.
+    /// Part these keys from the others of their shard, which you lead, if it still has this epoch.
     SplitOff(RangeSet, u64),
+    /// Halve their shard for a repair, if it is too large. They are one half if they have about half its bytes.
+    Halve(RangeSet, u64),
     /// Flush your engine, because a merge is about to wait for that.
     Flush,
     /// Take leaderships again.
@@ -137,8 +138,8 @@ impl Message for Call {
             Call::Revoke => out.push(30),
             Call::Undrain => out.push(12),
             Call::Traffic => out.push(21),
-            Call::SplitOff(keys, epoch) => {
-                out.push(22);
+            Call::SplitOff(keys, epoch) | Call::Halve(keys, epoch) => {
+                out.push(if matches!(self, Call::Halve(..)) { 24 } else { 22 });
                 keys.encode(out);
                 epoch.put(out);
             }
@@ -183,6 +184,7 @@ impl Message for Call {
             21 => Call::Traffic,
             22 => Call::SplitOff(RangeSet::decode(r)?, r.u64()?),
             23 => Call::Flush,
+            24 => Call::Halve(RangeSet::decode(r)?, r.u64()?),
             25 => Call::Extend(r.ts()?),
             26 => Call::Withdraw(r.ts()?),
             27 => Call::CloseLease,
@@ -390,6 +392,7 @@ impl Cluster {
             Call::Survey => encode(Ok(self.report())),
             Call::Traffic => encode(Ok(self.report_traffic())),
             Call::SplitOff(keys, epoch) => encode(self.split_off_here(keys, epoch).await),
+            Call::Halve(keys, epoch) => encode(self.halve_here(keys, epoch).await),
             Call::Flush => encode(self.flush().await),
             Call::Expect(shard) => {
                 if shard.ranges.iter().all(|range| shards.ranges(range).is_empty()) {

@@ -105,6 +105,11 @@ impl Shard {
         meter.usage.clone()
     }
 
+    /// The engine's estimate of the bytes in these keys. It reads next to nothing.
+    pub fn estimated_bytes(&self, keys: &RangeSet) -> u64 {
+        keys.iter().map(|range| mvcc::approximate_bytes(&*self.engine, range)).sum()
+    }
+
     /// About the bytes in each of these ranges, which are its own. A measured size is shared among them by
     /// the engine's estimates.
     pub fn bytes_by_range(&self, ranges: &RangeSet) -> Vec<u64> {

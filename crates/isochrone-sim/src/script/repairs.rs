@@ -56,11 +56,13 @@ struct Load {
     acknowledged: AtomicI64,
     unknown: AtomicI64,
     ends: AtomicBool,
+    /// So many of the last tenants get no transaction.
+    idle_tenants: u64,
 }
 
 async fn write(node: &Node, random: SplitMix64, is_aligned: bool, load: &Load) -> Result<(), String> {
     while !load.ends.load(Relaxed) {
-        let first = random.below(TENANTS);
+        let first = random.below(TENANTS - load.idle_tenants);
         let tenants = [first, if is_aligned { first } else { random.below(TENANTS) }];
         let commit = async {
             let mut txn = node.store.begin(TxnOptions::default());
@@ -154,6 +156,20 @@ fn check_nothing_is_lost(stage: &mut Stage, load: &Load) -> Result<(), String> {
     }
     stage.until(SETTLE_MAX, "SIM6: replicas are level", |stage| checks::level(&stage.nodes()))?;
     checks::at_the_end(&stage.nodes()).map_err(|found| format!("{}: {}", found.id, found.what))
+}
+
+/// The samples show only a few small tenants, so a cut between those would not halve the shard.
+pub fn few_tenants_are_busy(seed: u64) -> Result<(), String> {
+    let (mut stage, key) = (open(seed)?, counter(TABLES[0], 0));
+    let (random, load) = (SplitMix64::new(seed), Load { idle_tenants: TENANTS - 6, ..Load::default() });
+    stage.spawn(GATEWAY, |node| async move { write(&node, random, true, &load).await });
+    stage.wait(8 * SECOND)?;
+    stage.kill(if stage.leads(VOTERS[1], &key) { VOTERS[1] } else { VOTERS[2] });
+    stage.set("moves_per_node", "2")?;
+    match copies(&mut stage)? {
+        copies if copies.iter().all(|rows| (ROWS_MAX / 4..=ROWS_MAX).contains(rows)) => Ok(()),
+        copies => Err(format!("PL8: the repair has made copies of {copies:?} large rows")),
+    }
 }
 
 /// See the module. `IS_ALIGNED`: both counters of a transaction belong to one tenant.

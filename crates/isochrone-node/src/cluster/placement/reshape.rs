@@ -86,35 +86,38 @@ impl Cluster {
     /// The same before a repair. The leader may have to read the whole shard.
     pub(super) async fn halve(&self, Halving { shard, keys }: &Halving) -> Result<(), Error> {
         let leader = shard.leader.unwrap_or(self.identity.node);
-        self.order::<()>(leader, &Call::SplitOff(keys.clone(), shard.epoch), WORK_WAIT_MAX).await?;
-        if *keys != shard.ranges {
-            count_split(shard.shard, "repair");
-        }
-        Ok(())
+        self.order(leader, &Call::Halve(keys.clone(), shard.epoch), WORK_WAIT_MAX).await
     }
 
-    /// With all keys of a shard, it is measured, and halved if it is too large for a repair ([`Halving`]).
+    /// The shard of these keys, unless it has changed.
+    fn unchanged(&self, keys: &RangeSet, epoch: u64) -> Result<Arc<Shard>, Error> {
+        let shard = self.local.shards().of_key(keys.start());
+        let shard = shard.filter(|s| self.version().has(version::RANGE_SETS) && s.meta().epoch == epoch);
+        shard.ok_or_else(|| Error::Unavailable("the shard has changed".into()))
+    }
+
     pub(in crate::cluster) async fn split_off_here(&self, keys: RangeSet, epoch: u64) -> Result<(), Error> {
-        let unchanged = || {
-            let shard = self.local.shards().of_key(keys.start());
-            let shard = shard.filter(|s| self.version().has(version::RANGE_SETS) && s.meta().epoch == epoch);
-            shard.ok_or_else(|| Error::Unavailable("the shard has changed".into()))
-        };
-        unchanged()?;
+        self.unchanged(&keys, epoch)?;
         // These splits come in quick succession, and each copies the shard's tombstones.
         self.local.pace_split(keys.start()).await.map_err(error)?;
-        let shard = unchanged()?;
-        if shard.meta().ranges != keys {
-            return self.split_here(Cut::Around(keys)).await;
+        self.unchanged(&keys, epoch)?;
+        self.split_here(Cut::Around(keys)).await
+    }
+
+    /// See [`Halving`]. Samples show the busy keys, which need not be the large ones.
+    pub(in crate::cluster) async fn halve_here(&self, mut keys: RangeSet, epoch: u64) -> Result<(), Error> {
+        let (shard, policy) = (self.unchanged(&keys, epoch)?, self.policy().await?);
+        let (id, all) = (shard.id(), shard.ranges());
+        let [part, whole] = [&keys, &all].map(|keys| shard.estimated_bytes(keys));
+        let is_even = (whole / 4..=whole / 4 * 3).contains(&part) || bank::has("repair-trusts-its-samples");
+        if keys == all || !is_even {
+            let (bytes, middle) = on_disk(move || shard.measure()).await?;
+            let Some(middle) = middle.filter(|_| Halving::is_needed(&policy, &all, bytes)) else {
+                return Ok(());
+            };
+            keys = all.within(&KeyRange::from_key(middle));
         }
-        let policy = self.policy().await?;
-        let (bytes, middle) = on_disk(move || shard.measure()).await?;
-        let id = unchanged()?.id();
-        if let Some(middle) = middle.filter(|_| Halving::is_needed(&policy, &keys, bytes)) {
-            self.split_here(Cut::Around(keys.within(&KeyRange::from_key(middle)))).await?;
-            count_split(id, "repair");
-        }
-        Ok(())
+        self.split_off_here(keys, epoch).await.inspect(|()| count_split(id, "repair"))
     }
 
     async fn split_here(&self, cut: Cut) -> Result<(), Error> {
