@@ -39,7 +39,7 @@ isochrone_base::bugs! {
     "leaders-return-at-once" [SIM93] "a node leads again as soon as it is quick";
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";
     "news-spread-a-bad-clock" [CK5] "the news of a node that is out of service raise the others' clocks";
-    "lease-spreads-a-bad-clock" [CK5] "a node that is out of service renews its lease with a time ahead";
+    "requests-spread-a-bad-clock" [CK5] "a node that is out of service sends requests with a time ahead";
     "lease-is-never-extended" [LV9] "all gateways stop when the meta range stalls";
     "minority-extends-a-lease" [LV4] "a node extends its lease by its own promise";
     "reader-ignores-extensions" [LV5] "a lease counts as over when its record has expired";
@@ -57,6 +57,7 @@ isochrone_base::bugs! {
     "frozen-group-must-be-awake" [SIM6] "a sole replica stays although its shard was merged elsewhere";
     "former-member-merges" [SIM31]
         "a replica that returns applies a merge from the time when it was no member";
+    "repair-trusts-its-samples" [PL8] "a repair splits the few busy keys off a large shard, again and again";
     "old-copy-trusted" [SIM31] "a node votes with an old copy of its data directory";
     "log-behind-rows-trusted" [SIM13]
         "a log that lacks what the rows of one shard hold is trusted for the other shards";

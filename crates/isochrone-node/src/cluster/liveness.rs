@@ -285,9 +285,6 @@ impl Liveness {
             return Ok(());
         }
         let cluster = self.cluster()?;
-        if cluster.clocks.is_ahead() && !bank::has("lease-spreads-a-bad-clock") {
-            return Err(Error::Unavailable("this node's time is ahead of the others'".into())); // CK5
-        }
         if self.is_renewable(cluster.clock.now()) && self.renew(&cluster).await? {
             return Ok(());
         }

@@ -72,6 +72,7 @@ mod traces;
 pub mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
@@ -400,6 +401,7 @@ impl Cluster {
             self.local.shards().clock_is_set();
             self.review_hubs();
         }
+        self.router.is_clock_ahead.store(self.clocks.is_ahead(), Ordering::Relaxed);
         if let Some(gateway) = self.liveness.gateway().filter(|_| self.clocks.is_out()) {
             gateway.lease_changed();
         }

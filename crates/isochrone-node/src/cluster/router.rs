@@ -17,7 +17,7 @@ mod follow_ups;
 mod reads;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
@@ -71,6 +71,8 @@ pub struct Router {
     pub(super) ledger: LockLedger,
     pub(super) sampler: Sampler,
     hops: AtomicU64,
+    /// This node is out of service, and its time is ahead of the others' (CK5).
+    pub(super) is_clock_ahead: AtomicBool,
     reads_here: metrics::Counter,
     /// Shards that are known to wait for a missing voter.
     pub(super) stalls: Stalls,
@@ -130,6 +132,7 @@ impl Router {
             ledger: LockLedger::default(),
             sampler: Sampler::default(),
             hops: AtomicU64::new(0),
+            is_clock_ahead: AtomicBool::new(false),
             reads_here: metrics::counter!("isochrone_reads_at_replica_total"),
             stalls: Stalls::default(),
             observer,
@@ -349,6 +352,9 @@ impl Router {
         wait_max: Duration,
         span: Option<isochrone_base::trace::Span>,
     ) -> Result<(Response, Timestamp), CallError> {
+        if self.is_clock_ahead.load(Ordering::Relaxed) && !bank::has("requests-spread-a-bad-clock") {
+            return Err(CallError::Refused("the sender's time is ahead of the others'".into()));
+        }
         let mut payload = Vec::with_capacity(body.len() + 64);
         super::traces::put_head(&mut payload, span.as_ref());
         self.hops.fetch_add(1, Ordering::Relaxed);
