@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, NodeId, ShardId, keyspace, version};
 use isochrone_catalog::descriptor::TableDescriptor;
@@ -24,6 +25,10 @@ use crate::session::Session;
 use crate::session::context::SessionContext;
 use crate::session::execute::inner::values_as;
 use crate::session::run::Reply;
+
+/// A leadership transfer is tried again for this long. A shard that has just been split is ready by then.
+const TRANSFER_RETRIED_FOR: Duration = Duration::from_secs(1);
+const TRANSFER_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The table whose owner may run the statement. The others need a superuser.
 pub(crate) fn owners_table(statement: &PlacementStatement) -> Option<&Name> {
@@ -305,7 +310,15 @@ async fn transfer_leader(ctx: &SessionContext, shard: ShardId, to: NodeId) -> Re
     if found.replicas == [to] {
         return Ok(());
     }
-    store.transfer_leader(shard, to).await.map_err(kv_error)
+    let end_ns = ctx.monotonic_ns() + TRANSFER_RETRIED_FOR.as_nanos() as u64;
+    loop {
+        match store.transfer_leader(shard, to).await {
+            Err(isochrone_kv::Error::Unavailable(_)) if ctx.monotonic_ns() < end_ns => {
+                ctx.db.env().timer.sleep(TRANSFER_RETRY_PAUSE).await;
+            }
+            done => return done.map_err(kv_error),
+        }
+    }
 }
 
 async fn survive(placement: &dyn Placement, target: Target, domain: &str) -> Result<(), Error> {

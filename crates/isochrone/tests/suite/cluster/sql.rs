@@ -114,6 +114,19 @@ async fn what_is_defined_at_one_gateway_is_there_at_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_moves_right_after_a_split() {
+    let cluster = Cluster::start(&[]).await;
+    let client = cluster.connect(1).await;
+    ok(&client, "CREATE TABLE t (id int PRIMARY KEY)").await;
+    for key in 1..=9 {
+        ok(&client, &format!("ALTER TABLE t SPLIT AT VALUES ({key})")).await;
+        let shards = cells(&client, "SHOW SHARDS FROM TABLE t").await;
+        let (newest, to) = (&shards.last().unwrap()[0], 1 + key % 3);
+        ok(&client, &format!("ALTER SHARD {newest} TRANSFER LEADER TO {to}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_operator_sees_and_does() {
     let mut cluster = Cluster::start(&[]).await;
     let shards = cluster.open_bank().await;
