@@ -58,6 +58,7 @@ isochrone_base::bugs! {
     "former-member-merges" [SIM31]
         "a replica that returns applies a merge from the time when it was no member";
     "repair-trusts-its-samples" [PL8] "a repair splits the few busy keys off a large shard, again and again";
+    "deposed-controller-acts" [PL11] "a former leader of the meta range finishes its round of placement";
     "old-copy-trusted" [SIM31] "a node votes with an old copy of its data directory";
     "log-behind-rows-trusted" [SIM13]
         "a log that lacks what the rows of one shard hold is trusted for the other shards";

@@ -22,6 +22,7 @@ pub mod clock_steps;
 pub mod columns;
 pub mod commits;
 pub mod concurrency;
+pub mod controllers;
 pub mod deadlocks;
 pub mod edits;
 pub mod entries;

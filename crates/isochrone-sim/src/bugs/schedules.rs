@@ -4,9 +4,9 @@ use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
 use crate::script::{
-    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, edits, exclusion, frozen, grants,
-    half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past, queues, races,
-    reclaims, repairs, sequences, sessions, slots, topics, upgrades, write_skew,
+    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, exclusion,
+    frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past,
+    queues, races, reclaims, repairs, sequences, sessions, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -41,6 +41,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("slow-node-keeps-its-leaders", half_failures::delayed_node),
     ("delayed-node-is-observed", half_failures::delayed_node),
     ("leaders-balance-beside-a-delayed-node", half_failures::no_balancing_beside_a_delayed_node),
+    ("deposed-controller-acts", controllers::deposed_during_a_survey),
     ("last-probation-is-blamed", half_failures::outage_of_all_links),
     ("delayed-owner-stays", half_failures::delayed_node),
     ("slow-idle-owner-is-asked", half_failures::idle_sequence_at_a_delayed_node),

@@ -174,10 +174,15 @@ impl Stage {
         }
     }
 
-    /// Steps until a request or an answer that this node sent is held.
+    /// Is a request or an answer held that this node has sent?
+    pub(super) fn is_held_from(&self, node: NodeId) -> bool {
+        self.watch().calls.state().held.iter().any(|(from, ..)| *from == node)
+    }
+
+    /// Steps until one is.
     pub(super) fn until_held_from(&mut self, node: NodeId) -> Result<(), String> {
         self.until(crate::SETTLE_MAX, &format!("a message of node {node} is held"), |stage| {
-            stage.watch().calls.state().held.iter().any(|(from, ..)| *from == node)
+            stage.is_held_from(node)
         })
     }
 }

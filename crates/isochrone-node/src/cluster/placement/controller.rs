@@ -4,11 +4,14 @@
 //! A round remembers nothing that matters, so the next leader of the meta range goes on from wherever this
 //! one stops. A target is dropped when it is reached, when a node that it adds is gone, or after
 //! [`TARGET_AGE_MAX`]. A membership change without a target is brought to its nearest end.
+//!
+//! Invariant PL11: a controller that has lost the meta range during a round drops its plan. A node that has
+//! stood still finds the others unhealthy, and would take their leaderships.
 
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, join5};
-use isochrone_base::{Members, NodeId};
+use isochrone_base::{Members, NodeId, bank};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Halvings, Health, Intent, Memory, Plan, Survey, plan};
 
@@ -69,12 +72,16 @@ impl Cluster {
                 self.env.timer.sleep(SECOND).await;
                 seconds -= 1;
             }
-            if self.local.shards().get(META_SHARD).is_some_and(|s| s.leads()) {
+            if self.leads_meta_range() {
                 seconds = tried("placement", self.control_once(&mut kept).await).unwrap_or(1);
             } else {
                 (kept, seconds) = (Kept::default(), 1);
             }
         }
+    }
+
+    fn leads_meta_range(&self) -> bool {
+        self.local.shards().get(META_SHARD).is_some_and(|shard| shard.leads())
     }
 
     /// Answers in how many seconds the next round is due.
@@ -94,6 +101,9 @@ impl Cluster {
         memory.steady(&mut survey);
         let planned = crate::blocking(move || (plan(&survey), survey)).await;
         let (mut plan, mut survey) = planned.map_err(Error::Internal)?;
+        if !self.leads_meta_range() && !bank::has("deposed-controller-acts") {
+            return Ok(1); // PL11
+        }
         let to_halve = halvings.revise(&survey, &mut plan);
         memory.note(&plan, survey.now);
         let Plan { moves, merges, splits, transfers } = plan;
