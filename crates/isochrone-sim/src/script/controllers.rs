@@ -7,14 +7,12 @@ use isochrone_node::cluster::message::{Ask, Kind, Message};
 
 use super::Stage;
 use super::calls::Action::{Hold, Pass};
+use super::hubs::is_call;
 use crate::SETTLE_MAX;
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-
-/// Call 2, behind the byte of the encoding.
-fn is_survey(payload: &Bytes) -> bool {
-    matches!(Kind::split(payload), Ok((Kind::Call, body)) if body.get(1) == Some(&2))
-}
+/// The tag of that call.
+const SURVEY: u8 = 2;
 
 fn is_transfer(payload: &Bytes) -> bool {
     let Ok((Kind::Ask, body)) = Kind::split(payload) else { return false };
@@ -28,7 +26,7 @@ pub fn deposed_during_a_survey(seed: u64) -> Result<(), String> {
     let mut nodes = NODES;
     nodes.sort_by_key(|node| !stage.leads(*node, &[]));
     let [old, new, _] = nodes;
-    stage.intercept_payloads(|_, _, payload| if is_survey(payload) { Hold } else { Pass });
+    stage.intercept_payloads(|_, _, payload| if is_call(payload, SURVEY) { Hold } else { Pass });
     stage.until_held_from(old)?;
     for shard in &shards {
         let (leader, shard) = (shard.at.leader.ok_or("a shard has no leader")?, shard.at.shard);
