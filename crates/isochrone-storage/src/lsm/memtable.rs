@@ -1,11 +1,14 @@
 //! The rows that were written since the last flush, in key order.
 //!
-//!     leaves   [first key | address, address ..] [first key | address ..] ..      one address a key: its newest row
+//!     leaves   [first key | slot, slot ..] [first key | slot ..] ..               one slot a key: its newest row
 //!     chunks   number | address of the older row | lengths | key | value          rows as they came
 //!
 //! Batches come sorted, so most rows go next to the one before them, without a search or an allocation. A key that is written
 //! again keeps one place in its leaf: scans do not pass its older rows. A Bloom filter answers most lookups of absent keys.
 //! The reasons are in ADR 24.
+//!
+//! A row that is looked at mostly misses the processor's cache. So a slot also has the first bytes in which its key
+//! may differ from the leaf's others, and a search looks at a row only where these are equal.
 //!
 //! Invariants
 //!   MT1  Rows are never changed or dropped. A read at a number sees the last row of each key below that number.
@@ -45,6 +48,28 @@ const DELETED: u32 = u32::MAX;
 /// Where a row begins: its chunk times [`CHUNK_BYTES`], plus its offset.
 type Address = u64;
 
+/// The head of a key ([`Leaf::head`]) and, in the lower bits, the address of its newest row.
+#[derive(Clone, Copy)]
+struct Slot(u64);
+
+const HEAD_BYTES: usize = 3;
+/// For a terabyte of rows.
+const ADDRESS_BITS: u32 = u64::BITS - 8 * HEAD_BYTES as u32;
+
+impl Slot {
+    fn new(head: u64, row: Address) -> Slot {
+        Slot(head << ADDRESS_BITS | row)
+    }
+
+    fn head(self) -> u64 {
+        self.0 >> ADDRESS_BITS
+    }
+
+    fn row(self) -> Address {
+        self.0 & ((1 << ADDRESS_BITS) - 1)
+    }
+}
+
 /// A place among the keys: a leaf, and a place in it or behind its last key.
 type Position = (usize, usize);
 
@@ -66,7 +91,22 @@ struct Rows {
 
 struct Leaf {
     first: Box<[u8]>,
-    rows: Vec<Address>,
+    /// So many bytes of its first key also begin the next leaf's, and thus all keys in between (MT2).
+    shared: usize,
+    slots: Vec<Slot>,
+}
+
+impl Leaf {
+    /// The bytes behind the shared ones of a key that belongs here. A greater key has no smaller head.
+    fn head(&self, key: &[u8]) -> u64 {
+        let head: [u8; HEAD_BYTES] = match key[self.shared..] {
+            [a, b, c, ..] => [a, b, c],
+            [a, b] => [a, b, 0],
+            [a] => [a, 0, 0],
+            [] => [0; _],
+        };
+        head.into_iter().fold(0, |head, byte| head << 8 | u64::from(byte))
+    }
 }
 
 /// A row, and what follows it in its chunk.
@@ -121,6 +161,10 @@ impl Rows {
         Row(&self.chunks[(at / CHUNK_BYTES as u64) as usize][(at % CHUNK_BYTES as u64) as usize..])
     }
 
+    fn key(&self, slot: Slot) -> &[u8] {
+        self.row(slot.row()).key()
+    }
+
     /// The word of the filter and its bits for a key's [`hash`].
     fn filter_bits(&self, hash: u64) -> (usize, u64) {
         let bits = (0..4).fold(0, |bits, n| bits | 1 << (hash >> (6 * n) & 63));
@@ -142,8 +186,8 @@ impl Rows {
             leaf += self.leaves[leaf + 1..].partition_point(|next| *next.first <= *key);
             at = 0;
         }
-        let rest = &self.leaves[leaf].rows[at..];
-        let is_below = |row: &Address| self.row(*row).key() < key;
+        let (rest, head) = (&self.leaves[leaf].slots[at..], self.leaves[leaf].head(key));
+        let is_below = |slot: &Slot| slot.head() < head || slot.head() == head && self.key(*slot) < key;
         // Behind a hint, the very next place is the likely one.
         if at == 0 || rest.first().is_some_and(is_below) {
             at += rest.partition_point(is_below);
@@ -153,12 +197,13 @@ impl Rows {
 
     /// The newest row of the key, if it stands there.
     fn found(&self, (leaf, at): Position, key: &[u8]) -> Option<Address> {
-        self.leaves[leaf].rows.get(at).copied().filter(|row| self.row(*row).key() == key)
+        let (slot, head) = (*self.leaves[leaf].slots.get(at)?, self.leaves[leaf].head(key));
+        (slot.head() == head && self.key(slot) == key).then(|| slot.row())
     }
 
     fn end(&self) -> Position {
         let last = self.leaves.len() - 1;
-        (last, self.leaves[last].rows.len())
+        (last, self.leaves[last].slots.len())
     }
 
     /// As [`Rows::seek`], for the end of a range.
@@ -166,12 +211,12 @@ impl Rows {
         if range.end.is_empty() { self.end() } else { self.seek(&range.end, hint) }
     }
 
-    /// The newest rows of the keys from one position up to another.
-    fn between(&self, start: Position, end: Position) -> impl DoubleEndedIterator<Item = &[Address]> + Clone {
+    /// The slots from one position up to another.
+    fn between(&self, start: Position, end: Position) -> impl DoubleEndedIterator<Item = &[Slot]> + Clone {
         (start.0..end.0 + 1).map(move |leaf| {
-            let rows = &self.leaves[leaf].rows[..];
-            let rows = if leaf == end.0 { &rows[..end.1] } else { rows };
-            if leaf == start.0 { &rows[start.1..] } else { rows }
+            let slots = &self.leaves[leaf].slots[..];
+            let slots = if leaf == end.0 { &slots[..end.1] } else { slots };
+            if leaf == start.0 { &slots[start.1..] } else { slots }
         })
     }
 
@@ -195,7 +240,7 @@ impl Rows {
             self.chunks.push(Vec::with_capacity(CHUNK_BYTES));
         }
         // Leaves are half full at least.
-        self.bytes += (bytes + 2 * size_of::<Address>()) as u64;
+        self.bytes += (bytes + 2 * size_of::<Slot>()) as u64;
         let number = self.chunks.len() - 1;
         let chunk = &mut self.chunks[number];
         let at = number as u64 * CHUNK_BYTES as u64 + chunk.len() as u64;
@@ -214,23 +259,44 @@ impl Rows {
         let older = self.found((leaf, at), key);
         let row = self.append(key, value, seqno, older.unwrap_or(NONE));
         if older.is_some() {
-            self.leaves[leaf].rows[at] = row;
+            let slot = &mut self.leaves[leaf].slots[at];
+            *slot = Slot::new(slot.head(), row);
             return (leaf, at + 1);
         }
         let (word, bits) = self.filter_bits(hash(key));
         self.filter[word] |= bits;
-        if self.leaves[leaf].rows.len() == LEAF_KEYS_MAX {
+        if self.leaves[leaf].slots.len() == LEAF_KEYS_MAX {
             let half = LEAF_KEYS_MAX / 2;
-            let rows = self.leaves[leaf].rows.split_off(half);
-            let first: Box<[u8]> = self.row(rows[0]).key().into();
-            self.bytes += first.len() as u64;
-            self.leaves.insert(leaf + 1, Leaf { first, rows });
+            self.split(leaf, half);
             if at > half {
                 (leaf, at) = (leaf + 1, at - half);
             }
         }
-        self.leaves[leaf].rows.insert(at, row);
+        let slot = Slot::new(self.leaves[leaf].head(key), row);
+        self.leaves[leaf].slots.insert(at, slot);
         (leaf, at + 1)
+    }
+
+    fn split(&mut self, leaf: usize, at: usize) {
+        let (slots, shared) = (self.leaves[leaf].slots.split_off(at), self.leaves[leaf].shared);
+        let first: Box<[u8]> = self.key(slots[0]).into();
+        self.bytes += first.len() as u64;
+        self.leaves.insert(leaf + 1, Leaf { first, shared, slots });
+        self.renew_heads(leaf);
+        self.renew_heads(leaf + 1);
+    }
+
+    /// After a split, a leaf's keys may share more bytes.
+    fn renew_heads(&mut self, leaf: usize) {
+        let Some([this, next]) = self.leaves.get(leaf..leaf + 2) else { return };
+        let shared = this.first.iter().zip(&next.first).take_while(|(a, b)| a == b).count();
+        if shared != std::mem::replace(&mut self.leaves[leaf].shared, shared) {
+            let mut slots = std::mem::take(&mut self.leaves[leaf].slots);
+            for slot in &mut slots {
+                *slot = Slot::new(self.leaves[leaf].head(self.key(*slot)), slot.row());
+            }
+            self.leaves[leaf].slots = slots;
+        }
     }
 }
 
@@ -238,7 +304,7 @@ impl Memtable {
     /// For about so many bytes. With more, lookups of absent keys get slower.
     pub(super) fn new(bytes: u64) -> Arc<Memtable> {
         let filter = vec![0; (bytes / FILTER_BYTES_A_WORD).clamp(1, FILTER_WORDS_MAX) as usize];
-        let leaves = vec![Leaf { first: Box::default(), rows: Vec::new() }];
+        let leaves = vec![Leaf { first: Box::default(), shared: 0, slots: Vec::new() }];
         Arc::new(Memtable(RwLock::new(Rows {
             leaves,
             chunks: Vec::new(),
@@ -316,16 +382,16 @@ impl Memtable {
         let rows = self.read();
         let start = rows.seek(&range.start, (0, 0));
         let leaves = rows.between(start, rows.end_of(range, start));
-        let step = leaves.clone().map(<[Address]>::len).sum::<usize>().div_ceil(ESTIMATE_ROWS_MAX).max(1);
-        let bytes = |at: &Address| {
-            let row = rows.row(*at);
+        let step = leaves.clone().map(<[Slot]>::len).sum::<usize>().div_ceil(ESTIMATE_ROWS_MAX).max(1);
+        let bytes = |slot: &Slot| {
+            let row = rows.row(slot.row());
             row.key().len()
                 + match row.value(&rows) {
                     Value::Large(bytes) => bytes.len(),
                     value => value.inline().len(),
                 }
         };
-        leaves.flatten().step_by(step).map(|at| (bytes(at) * step) as u64).sum()
+        leaves.flatten().step_by(step).map(|slot| (bytes(slot) * step) as u64).sum()
     }
 }
 
@@ -376,17 +442,12 @@ impl Source for Scan {
             return Ok(false);
         }
         let rows = self.memtable.read();
-        let key = |at: &Address| rows.row(*at).key();
-        let next = self.next.as_ref().map(|next| rows.seek(key(next), (0, 0)));
-        let next = if reverse {
-            let end = next.map_or_else(|| rows.end_of(range, (0, 0)), |(leaf, at)| (leaf, at + 1));
-            let keys = rows.between((0, 0), end).flatten().rev().copied();
-            self.copy(&rows, keys.take_while(|at| *key(at) >= *range.start), chunk)
-        } else {
-            let start = next.unwrap_or_else(|| rows.seek(&range.start, (0, 0)));
-            let keys = rows.between(start, rows.end()).flatten().copied();
-            self.copy(&rows, keys.take_while(|at| range.end.is_empty() || *key(at) < *range.end), chunk)
-        };
+        let next = self.next.map(|next| rows.seek(rows.row(next).key(), (0, 0)));
+        let start = next.filter(|_| !reverse).unwrap_or_else(|| rows.seek(&range.start, (0, 0)));
+        let end =
+            next.filter(|_| reverse).map_or_else(|| rows.end_of(range, start), |(leaf, at)| (leaf, at + 1));
+        let keys = rows.between(start, end).flatten().map(|slot| slot.row());
+        let next = if reverse { self.copy(&rows, keys.rev(), chunk) } else { self.copy(&rows, keys, chunk) };
         (self.next, self.ended, self.step) = (next, next.is_none(), (8 * self.step).min(STEP_ROWS));
         Ok(true)
     }
@@ -402,7 +463,8 @@ mod tests {
     use super::*;
 
     fn key() -> impl Strategy<Value = Vec<u8>> {
-        vec(0..4u8, 1..4)
+        // Some have more in common than a head holds.
+        (0..3usize, vec(0..4u8, 1..4)).prop_map(|(heads, rest)| [vec![1; heads * HEAD_BYTES], rest].concat())
     }
 
     fn length() -> impl Strategy<Value = Option<usize>> {
