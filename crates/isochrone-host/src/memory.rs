@@ -29,6 +29,8 @@ const TABLE_BYTES_MIN: u64 = 16 << 20;
 const KEPT_BYTES: u64 = 64 << 20;
 /// Memtables that the engine may hold at once, as its module says.
 const MEMTABLES: u64 = 6;
+/// What the record of an ended transaction takes, about.
+const TOMBSTONE_BYTES: u64 = 100;
 /// How often a node looks for memory to give back.
 const IDLE_LOOK_EVERY: Duration = Duration::from_secs(15);
 /// A smaller memtable is not worth a table of its own, in bytes.
@@ -72,6 +74,13 @@ impl Parts {
     /// The size of a table file (ADR 68).
     pub fn table(&self) -> u64 {
         self.memtable.max(TABLE_BYTES_MIN)
+    }
+
+    /// The limits of shards. Their records of ended transactions take about a sixteenth of the memory at most.
+    pub fn shards(&self) -> isochrone_shard::Config {
+        let usual = isochrone_shard::Config::default();
+        let tombstones_crowded = usual.tombstones_crowded.min(bytes(self.total / 16 / TOMBSTONE_BYTES));
+        isochrone_shard::Config { tombstones_crowded, ..usual }
     }
 
     /// The budget of a node inside of another program, whose other memory is not ours to judge.
@@ -153,6 +162,12 @@ mod tests {
             assert!(p.cache + MEMTABLES * p.memtable + p.clients <= p.total, "{p:?}");
             assert!(p.clients >= p.total / 2 && p.total < p.process && p.process < machine, "{p:?}");
         }
+    }
+
+    #[test]
+    fn a_small_node_keeps_fewer_records_of_ended_transactions() {
+        let kept = |total| Parts::new(total, 0, None).shards().tombstones_crowded;
+        assert_eq!([MEMORY_BYTES_MIN, 1 << 30].map(kept), [41_943, 200_000]);
     }
 
     #[test]

@@ -481,6 +481,7 @@ async fn assemble(
         tuning: Tuning {
             clock_error_max: config.clock_error_max,
             temp_files_max: place.files.temporary,
+            shard: Parts::of(config).shards(),
             ..Tuning::default()
         },
     })?;

@@ -470,7 +470,7 @@ impl Tuning {
                 closed_lag: Duration::from_millis(self.closed_lag_ms),
                 read_lease_after: usual.shard.read_lease_after * u32::from(!self.leases_at_once),
                 read_lease_reads: if self.leases_at_once { 1 } else { usual.shard.read_lease_reads },
-                // A simulated node has less memory than that many would take (SIM22).
+                // As on a real node with 160 MB. More would break SIM22.
                 tombstones_crowded: usual.shard.tombstones_crowded / 2,
                 dead_spans: isochrone_storage::mvcc::DeadSpanLimits::TINY,
                 ..usual.shard
