@@ -8,15 +8,18 @@
 //! is asked for again, unless the reclaiming node sent it after its reclaim began. Waits in this node's own
 //! table end likewise.
 //!
+//! Invariant LR11: a leader releases the locks of a one-step commit's first writes before it answers. The
+//! gateway then sends no unlock for such a lock, unless it was also asked of another node, or reclaimed.
+//!
 //! Lock order: a stripe of the ledger, then the lock table. The transactions' own bounds limit the entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::sync::Striped;
 use isochrone_base::{Key, KeyRange, NodeId, Timestamp, TxnId, bank};
-use isochrone_shard::api::{LockMode, ReadAs};
+use isochrone_shard::api::{LockMode, Piece, ReadAs};
 use isochrone_shard::locks::{LockManager, MovedLock, Owner};
 use isochrone_shard::wire::{Request, Response};
 
@@ -26,6 +29,14 @@ use super::message::{HeldLock, Reclaim, Reclaimed, Wait};
 const PAGE_BYTES_MAX: usize = 1 << 20;
 /// What a lock takes in an answer beside its keys, about.
 const LOCK_BYTES: usize = 24;
+
+/// Leaders and gateways of all versions must agree on it, or locks would be left as orphans (LR11).
+const RELEASED_BY_COMMIT_MAX: usize = 16;
+
+/// The keys whose locks a leader releases by itself when it has committed this piece in one step.
+pub(super) fn released_by(piece: &Piece) -> impl Iterator<Item = &Key> {
+    piece.writes.iter().take(RELEASED_BY_COMMIT_MAX).map(|write| &write.key)
+}
 
 #[derive(Default)]
 struct Entry {
@@ -46,6 +57,11 @@ struct Entry {
 }
 
 impl Entry {
+    /// Has this node granted it, and has no reclaim seen it, whose answer might still be under way?
+    fn is_only_at(&self, node: NodeId) -> bool {
+        self.nodes == [node] && self.asked == Some(node) && self.valid_from == Timestamp::MIN
+    }
+
     fn add_node(&mut self, node: NodeId) {
         if !self.nodes.contains(&node) {
             self.nodes.push(node);
@@ -162,6 +178,18 @@ impl LockLedger {
             }
         }
         true
+    }
+
+    /// LR11: forgets the locks that a node has released with a commit.
+    pub fn note_released<'a>(&self, txn: TxnId, keys: impl Iterator<Item = &'a Key>, node: NodeId) {
+        let mut entries = self.entries.of(txn.0);
+        for key in keys {
+            if let btree_map::Entry::Occupied(entry) = entries.entry(HeldLock { txn, key: key.clone() })
+                && entry.get().is_only_at(node)
+            {
+                entry.remove();
+            }
+        }
     }
 
     /// Forgets locks that have left this node's table. Gives the unlocks that each node needs.
@@ -334,6 +362,27 @@ mod tests {
             ledger.note_request(&request, OLD);
             assert!(ledger.note_response(&request, &response, Timestamp(1)));
             assert_eq!(reported(&ledger), keys, "{request:?}: {response:?}");
+        }
+    }
+
+    #[test]
+    fn a_lock_that_its_commit_has_released_needs_no_unlock() {
+        let keys = ["a", "k"].map(Key::from);
+        for (asked, is_reclaimed, committed_at, unlocks) in [
+            (&[NEW][..], false, NEW, vec![(NEW, &keys[..1])]),
+            (&[NEW], true, NEW, vec![(NEW, &keys[..])]),
+            (&[OLD], false, NEW, vec![(OLD, &keys[..])]),
+            (&[OLD, NEW], false, NEW, vec![(OLD, &keys[..]), (NEW, &keys[..])]),
+        ] {
+            let (ledger, request) = (LockLedger::default(), lock_many(&["a", "k"], false));
+            for node in asked {
+                ledger.note_request(&request, *node);
+            }
+            assert!(ledger.note_response(&request, &Response::EachLocked(vec![LOCKED; 2]), Timestamp(1)));
+            assert!(!is_reclaimed || reported(&ledger) == "k");
+            ledger.note_released(TXN, keys[1..].iter(), committed_at);
+            let unlocks = unlocks.into_iter().map(|(node, keys)| (node, keys.to_vec()));
+            assert_eq!(ledger.remove(TXN, &keys), unlocks.collect(), "{asked:?}, {is_reclaimed}");
         }
     }
 

@@ -20,15 +20,13 @@ use isochrone_shard::api::{LockIf, LockMode, Piece, Prepared, ReadAs, ShardClien
 use isochrone_shard::locks::Owner;
 use isochrone_shard::wire::{Request, Response};
 
-use super::lock_ledger::Wanted;
+use super::lock_ledger::{Wanted, released_by};
 use super::message::HeldLock;
 use super::{Cluster, hear_clock, one_step};
 
 /// Locks of a gateway that cannot be reached any more are kept this long. Others wait for them, and they save
 /// only retries (T13).
 const LOCKS_KEPT: Duration = Duration::from_millis(300);
-/// Locks that the leaseholder gives back by itself after a commit in one step.
-const EARLY_UNLOCKS_MAX: usize = 16;
 /// What a lock takes in a page beside its key, about.
 const LOCK_BYTES: usize = 17;
 
@@ -115,12 +113,11 @@ impl RemoteLocks {
 }
 
 impl Cluster {
-    /// The locks of a small commit pass on at once, a round trip before its gateway would give them back.
+    /// The locks of a small commit pass on at once, and its gateway sends no unlock for them (LR11).
     pub(super) async fn commit_and_unlock(&self, from: NodeId, piece: Piece) -> Response {
-        let txn = piece.txn;
-        let keys = Vec::from_iter(piece.writes.iter().take(EARLY_UNLOCKS_MAX).map(|write| write.key.clone()));
+        let (txn, keys) = (piece.txn, released_by(&piece).cloned().collect());
         let answer = one_step::commit(&self.local, piece).await;
-        if matches!(answer, Ok(Prepared::Committed(_))) {
+        if matches!(answer, Ok(Prepared::Committed(_))) && !bank::has("commit-keeps-its-locks") {
             self.unlock(from, txn, keys);
         }
         answer.map_or_else(Response::Error, Response::Prepared)

@@ -40,7 +40,7 @@ use isochrone_shard::wire::{Request, Response};
 
 use self::reads::Reading;
 use super::healing::stalls::Stalls;
-use super::lock_ledger::LockLedger;
+use super::lock_ledger::{LockLedger, released_by};
 use super::message::{HeldLock, Kind, Message, Wait};
 use super::observer::Observer;
 use super::routes::{ROUTES_MAX, Routes, descriptor};
@@ -313,6 +313,12 @@ impl Router {
                     }
                     if asked.len() > 1 {
                         write(&self.leaders).insert(shard, node);
+                    }
+                    if let (Request::Commit1(piece), Response::Prepared(Prepared::Committed(_))) =
+                        (&request, &answer)
+                        && self.local.shards().version().has(version::LOCK_RECLAIMS)
+                    {
+                        self.ledger.note_released(piece.txn, released_by(piece), node);
                     }
                     return Ok(answer);
                 }

@@ -1,4 +1,4 @@
-//! Unlocks that are late or lost (LR8, LR9). Node C is the gateway.
+//! Unlocks that are late, lost or needless (LR8, LR9, LR11). Node C is the gateway.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -82,6 +82,20 @@ pub fn late_list_of_orphans(seed: u64) -> Result<(), String> {
     take(&mut stage, (C, FIRST))?;
     stage.release_calls();
     stays_locked(stage)
+}
+
+/// A transaction commits in one step at another node than its gateway.
+pub fn commit_without_an_unlock(seed: u64) -> Result<(), String> {
+    let mut stage = open(seed)?;
+    let (go, holder) = stage.hold_account(C, 4);
+    stage.wait(5 * MOMENT)?;
+    ensure(!is_free(&mut stage, account_key(4), Update)?, "a written row is not locked")?;
+    stage.intercept_unlocks(Hold);
+    drop(go);
+    stage.succeeds("the holder", holder)?;
+    stage.wait(MOMENT)?;
+    ensure(!stage.is_held_from(C), "the gateway has sent an unlock")?;
+    ensure(is_free(&mut stage, account_key(4), Update)?, "LR11: a committed row stays locked")
 }
 
 fn lock_rows(stage: &mut Stage, txn: TxnId, ids: Range<u64>) -> Result<(), String> {
