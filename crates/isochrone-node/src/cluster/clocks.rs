@@ -17,9 +17,10 @@
 //!        leaps: it stays ahead of the clocks, or behind them, by what they were set. All nodes take the lead of the one that is
 //!        furthest ahead, so that their times differ as their clocks do. What the logs hold counts as well: after a full stop
 //!        time goes on from there.
-//!   CK5  The news of a node that is out of service raise no clock, and it sends no request to a shard while its
-//!        time is ahead. A clock that it had raised to the limit of what is accepted would in turn be refused
-//!        by healthy nodes whose clocks are slower.
+//!   CK5  The news of a node that is out of service raise no clock. While its time is ahead, it writes no
+//!        lease, sends no request to a shard, and redirects others' requests without its time. So a commit that
+//!        it has under way may end with 40003. A clock that it had raised to the limit of what is accepted would
+//!        in turn be refused by healthy nodes whose clocks are slower.
 //!
 //! Why that is enough: no rule of the commit protocol but R5, R23 and R24 trusts a clock, so a bad one costs freshness or
 //! availability. In the time until it is noticed a clock that leaps is not followed (H6) but allowed for (H8), and a clock that was wrong from the

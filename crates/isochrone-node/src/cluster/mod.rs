@@ -587,7 +587,8 @@ impl Cluster {
         let grant = wants_grant.and_then(|request| self.grant(from, &request));
         let response = response.encode();
         let mut out = Vec::with_capacity(8 + response.len());
-        put_ts(&mut out, self.clock.last());
+        let hides_clock = is_misdirected && self.router.would_spread_a_bad_clock();
+        put_ts(&mut out, if hides_clock { now } else { self.clock.last() });
         if let Some(grant) = grant {
             grant.put(&mut out);
         }

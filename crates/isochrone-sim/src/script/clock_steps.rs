@@ -2,8 +2,13 @@
 
 use std::time::Duration;
 
-use isochrone_base::NodeId;
+use isochrone_base::codec::{Reader, put_ts};
+use isochrone_base::{NodeId, TxnId};
 use isochrone_kv::TxnOptions;
+use isochrone_net::Lane;
+use isochrone_node::cluster::message::Kind;
+use isochrone_shard::api::ReadAs;
+use isochrone_shard::wire::Request;
 
 use super::{Stage, account_key};
 use crate::SETTLE_MAX;
@@ -56,6 +61,15 @@ pub fn clock_just_out_of_bounds(seed: u64) -> Result<(), String> {
     stage.until(SETTLE_MAX, "the node is out of service", |_| bad.cluster.clocks().is_out())?;
     // What it has spread before it could know is past by then.
     stage.wait(Duration::from_millis(400))?;
+    let (asked_at, answer) = stage.play(GOOD[1], "a misdirected read is answered", |node| async move {
+        let (asked_at, mut body) = (node.clock.last(), Vec::new());
+        put_ts(&mut body, asked_at);
+        body.extend(Request::Get { who: ReadAs::exactly(TxnId(1), asked_at), key: account_key(4) }.encode());
+        (asked_at, node.cluster.network.call(BAD, Lane::Session, Kind::Shard.wrap(&body), SETTLE_MAX).await)
+    })?;
+    if Reader::new(answer.map_err(|e| e.to_string())?).ts() != Ok(asked_at) {
+        return Err("CK5: a redirection carries the time of a bad clock".into());
+    }
     let end = stage.now() + Duration::from_secs(10);
     while stage.now() < end {
         // Any work of the node may take a timestamp.
