@@ -101,6 +101,10 @@ impl Cluster {
         memory.steady(&mut survey);
         let planned = crate::blocking(move || (plan(&survey), survey)).await;
         let (mut plan, mut survey) = planned.map_err(Error::Internal)?;
+        if plan != Plan::default() {
+            // A node that has stood still may learn of its successor only when it reads the meta range.
+            self.stored().await?;
+        }
         if !self.leads_meta_range() && !bank::has("deposed-controller-acts") {
             return Ok(1); // PL11
         }
