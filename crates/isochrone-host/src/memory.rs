@@ -76,7 +76,7 @@ impl Parts {
         self.memtable.max(TABLE_BYTES_MIN)
     }
 
-    /// The limits of shards. Their records of ended transactions take about a sixteenth of the memory at most.
+    /// The limits of shards. Records of ended transactions expire sooner once they take a sixteenth of the memory.
     pub fn shards(&self) -> isochrone_shard::Config {
         let usual = isochrone_shard::Config::default();
         let tombstones_crowded = usual.tombstones_crowded.min(bytes(self.total / 16 / TOMBSTONE_BYTES));

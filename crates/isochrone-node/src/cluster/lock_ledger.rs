@@ -57,7 +57,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// Has this node granted it, and has no reclaim seen it, whose answer might still be under way?
+    /// Was only this node asked for it, and has no reclaim seen it, whose answer might still be under way?
     fn is_only_at(&self, node: NodeId) -> bool {
         self.nodes == [node] && self.asked == Some(node) && self.valid_from == Timestamp::MIN
     }

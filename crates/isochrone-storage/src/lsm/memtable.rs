@@ -441,6 +441,7 @@ impl Source for Scan {
         if self.ended {
             return Ok(false);
         }
+        debug_assert!(!range.is_empty());
         let rows = self.memtable.read();
         let next = self.next.map(|next| rows.seek(rows.row(next).key(), (0, 0)));
         let start = next.filter(|_| !reverse).unwrap_or_else(|| rows.seek(&range.start, (0, 0)));
