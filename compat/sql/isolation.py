@@ -6,6 +6,8 @@ That level is the sessions' default, and replaces SERIALIZABLE where a spec name
 tags and SQLSTATE of each step, which steps wait after each step, and the final rows of all tables. Notices
 and plans are not compared. A permutation ends early, and is counted apart, if a deadlock has another victim
 or if Isochrone runs a statement outside a block again where PostgreSQL reports 40001.
+If NOWAIT or SKIP LOCKED may have overtaken the release of a lock, the permutation is repeated once, and
+counted apart too.
 
 isolation.ini lists the specs that cannot run or may differ, with reasons. Any other difference fails.
 """
@@ -25,7 +27,16 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from interleave import Failure, Follower, Recorder, Rest, Session, Step, abandon
+from interleave import (
+    Difference,
+    Failure,
+    Follower,
+    Recorder,
+    Rest,
+    Session,
+    Step,
+    abandon,
+)
 from servers import cluster, postgres
 
 HERE = Path(__file__).parent
@@ -192,6 +203,23 @@ class Oracle:
         return trace
 
 
+def follow(database: Database, trace: list[Rest]) -> Difference | None:
+    with database.prepared() as (sessions, monitors):
+        return Follower(sessions, monitors).follow(trace)
+
+
+def may_overtake_a_release(trace: list[Rest], found: Difference) -> bool:
+    """Does a step that waits for no lock differ, right after the end of another session's transaction?"""
+    if found.kind != "answer" or found.at == 0:
+        return False
+    last, step = trace[found.at - 1].step, trace[found.at].step
+    return bool(
+        last.session != step.session
+        and re.search(r"\b(COMMIT|ROLLBACK|ABORT|END)\b", last.text, re.IGNORECASE)
+        and re.search("NOWAIT|SKIP LOCKED", step.text, re.IGNORECASE)
+    )
+
+
 @dataclass
 class Run:
     """The comparison on one cluster."""
@@ -249,8 +277,10 @@ class Run:
                 permutation = tuple(n for n in permutation if not omitted.fullmatch(n))
                 trace = self.oracle.trace(theirs, permutation)
                 trace = without_waits(trace, {s for name, s in spec.steps.items() if early.fullmatch(name)})
-                with ours.prepared() as (sessions, monitors):
-                    found = Follower(sessions, monitors).follow(trace)
+                found = follow(ours, trace)
+                if found and may_overtake_a_release(trace, found) and not (found := follow(ours, trace)):
+                    yield "alike when repeated", ""
+                    continue
                 if not found or found.kind == "victim":
                     yield "with another victim" if found else "alike", ""
                     continue
