@@ -26,13 +26,13 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 pub struct Halving {
     /// The shard.
     pub shard: Descriptor,
-    /// The proposed half, or all its keys. Unless they have a quarter to three quarters of its bytes, the leader
-    /// measures the shard, and splits it in the middle if it is [too large](Halving::is_needed).
+    /// The proposed half, or all its keys. The leader splits only a shard that is [too large](Halving::is_needed),
+    /// and does so in the middle unless these keys have a quarter to three quarters of its bytes.
     pub keys: RangeSet,
 }
 
 impl Halving {
-    /// Is a shard with these keys and bytes worth a split that may part tenants? Halves are never quite even.
+    /// Is a shard with these keys and bytes worth a split? Halves are never quite even.
     pub fn is_needed(policy: &Policy, keys: &RangeSet, bytes: u64) -> bool {
         bytes / 3 * 2 > policy.zone(keys.start()).bytes_max
     }

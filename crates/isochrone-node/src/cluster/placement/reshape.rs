@@ -109,13 +109,16 @@ impl Cluster {
         let (shard, policy) = (self.unchanged(&keys, epoch)?, self.policy().await?);
         let (id, all) = (shard.id(), shard.ranges());
         let [part, whole] = [&keys, &all].map(|keys| shard.estimated_bytes(keys));
-        let is_even = (whole / 4..=whole / 4 * 3).contains(&part) || bank::has("repair-trusts-its-samples");
-        if keys == all || !is_even {
+        let is_even = keys != all
+            && ((whole / 4..=whole / 4 * 3).contains(&part) || bank::has("repair-trusts-its-samples"));
+        if !is_even || !Halving::is_needed(&policy, &all, whole) {
             let (bytes, middle) = on_disk(move || shard.measure()).await?;
             let Some(middle) = middle.filter(|_| Halving::is_needed(&policy, &all, bytes)) else {
                 return Ok(());
             };
-            keys = all.within(&KeyRange::from_key(middle));
+            if !is_even {
+                keys = all.within(&KeyRange::from_key(middle));
+            }
         }
         self.split_off_here(keys, epoch).await.inspect(|()| count_split(id, "repair"))
     }
