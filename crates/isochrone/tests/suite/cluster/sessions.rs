@@ -43,8 +43,12 @@ async fn sessions_are_seen_and_signalled_from_any_node() {
         until_blocked(&c, pid_b, pid_a).await;
         let sql = "SELECT pg_blocking_pids(pid), query FROM pg_stat_activity
             JOIN pg_locks USING (pid) WHERE NOT granted";
-        let row = c.query_one(sql, &[]).await.unwrap();
-        assert_eq!((row.get(0), row.get(1)), (vec![pid_a], "DELETE FROM r"));
+        // A new cluster moves its leaders, and a waiter is in no queue while it follows one.
+        let (began, mut seen) = (Instant::now(), Vec::<(Vec<i32>, String)>::new());
+        while seen != [(vec![pid_a], "DELETE FROM r".to_string())] {
+            assert!(began.elapsed() < PATIENCE, "{seen:?}");
+            seen = c.query(sql, &[]).await.unwrap().iter().map(|row| (row.get(0), row.get(1))).collect();
+        }
         let socket = TcpStream::connect(cluster.gateways()[2]).await.unwrap();
         b.cancel_token().cancel_query_raw(socket, NoTls).await.unwrap();
     };
