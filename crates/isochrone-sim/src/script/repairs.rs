@@ -163,7 +163,8 @@ pub fn few_tenants_are_busy(seed: u64) -> Result<(), String> {
     let (mut stage, key) = (open(seed)?, counter(TABLES[0], 0));
     let (random, load) = (SplitMix64::new(seed), Load { idle_tenants: TENANTS - 6, ..Load::default() });
     stage.spawn(GATEWAY, |node| async move { write(&node, random, true, &load).await });
-    stage.wait(8 * SECOND)?;
+    // By then the samples of the transactions that loaded all tenants have expired.
+    stage.wait(40 * SECOND)?;
     stage.kill(if stage.leads(VOTERS[1], &key) { VOTERS[1] } else { VOTERS[2] });
     stage.set("moves_per_node", "2")?;
     match copies(&mut stage)? {
