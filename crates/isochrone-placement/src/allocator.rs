@@ -3,9 +3,9 @@
 //! Moves under way count as done. While some shard has no leader, the counts are not known, and only repairs are planned.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_base::{NodeId, RangeSet, ShardId, keyspace};
+use isochrone_base::{NodeId, RangeSet, ShardId, bank, keyspace};
 
 use crate::regroup::{Regrouping, SplitReason, Step};
 use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Zone};
@@ -14,8 +14,6 @@ use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Z
 const COUNT_TOLERANCE: f64 = 0.05;
 /// The same for size and load together.
 const WEIGHT_TOLERANCE: f64 = 0.1;
-/// One request a second weighs as much as so many bytes: by default a shard is split at about the same weight of either.
-const BYTES_PER_LOAD: u64 = 48 << 10;
 /// Shards of a light node that are tried in exchange for one of a heavy node.
 const EXCHANGES_TRIED: usize = 4;
 /// Merges begun by one plan.
@@ -68,8 +66,13 @@ struct Allocator<'a> {
     plan: Plan,
 }
 
-fn weight(shard: &Shard) -> u64 {
-    shard.bytes.unwrap_or(0).saturating_add(shard.load.saturating_mul(BYTES_PER_LOAD))
+/// By how much a shard's weight may be wrong (PL3).
+fn error(shard: &Shard) -> u64 {
+    if bank::has("noise-moves-replicas") {
+        0
+    } else {
+        (shard.weight() / 4).saturating_add(shard.weight_change)
+    }
 }
 
 fn changed(voters: &[NodeId], out: Option<NodeId>, new: Option<NodeId>) -> Vec<NodeId> {
@@ -150,14 +153,14 @@ impl<'a> Allocator<'a> {
 
     fn give(&mut self, at: usize, node: NodeId) {
         self.holdings(node).shards.push(at);
-        self.holdings(node).weight += weight(&self.survey.shards[at]);
+        self.holdings(node).weight += self.survey.shards[at].weight();
     }
 
     fn count_move(&mut self, at: usize, to: &[NodeId]) {
         let shard = &self.survey.shards[at];
         for node in shard.at.members.voters.iter().filter(|n| !to.contains(n)) {
             self.holdings(*node).shards.retain(|s| *s != at);
-            self.holdings(*node).weight -= weight(shard);
+            self.holdings(*node).weight -= shard.weight();
         }
         for node in to.iter().filter(|n| !shard.at.members.voters.contains(n)) {
             self.give(at, *node);
@@ -436,18 +439,26 @@ impl<'a> Allocator<'a> {
         false
     }
 
+    /// By how much the difference of two nodes' weights may be wrong. The errors of many shards partly cancel.
+    fn error_between(&self, a: NodeId, b: NodeId) -> u64 {
+        let [a, b] = [a, b].map(|node| BTreeSet::from_iter(&self.nodes[&node].shards));
+        let errors = a.symmetric_difference(&b).map(|at| error(&self.survey.shards[**at]) as f64);
+        errors.map(|error| error * error).sum::<f64>().sqrt() as u64
+    }
+
     /// Plans that two nodes exchange a heavy replica for a light one. Returns whether there was such a pair.
     fn balance_weights(&mut self) -> bool {
         let shards = &self.survey.shards;
         let worth = self.survey.policy.zone(&[]).bytes_max / 8;
         for (from, to, gap) in self.uneven(|h| h.weight, WEIGHT_TOLERANCE) {
-            if gap < 2 * worth || !self.has_room(from) {
+            let margin = worth.max(self.error_between(from, to));
+            if gap / 2 < margin || !self.has_room(from) {
                 continue;
             }
             let movable = |from: NodeId, to| {
-                let all = self.nodes[&from].shards.iter();
+                let all = self.nodes[&from].shards.iter().filter(|at| !shards[**at].has_old_size);
                 let mut all: Vec<_> = all
-                    .filter_map(|at| Some((weight(&shards[*at]), *at, self.moved(*at, from, to)?)))
+                    .filter_map(|at| Some((shards[*at].weight(), *at, self.moved(*at, from, to)?)))
                     .collect();
                 all.sort_unstable();
                 all
@@ -456,11 +467,9 @@ impl<'a> Allocator<'a> {
             let pairs = heavy.iter().flat_map(|h| {
                 light.iter().take(EXCHANGES_TRIED).map(move |l| (h.0.saturating_sub(l.0), h, l))
             });
-            // A node has few grouped shards, so the errors of their weights do not cancel out (PL3).
-            let margin =
-                |at: usize| if shards[at].is_grouped { worth.max(weight(&shards[at]) / 2) } else { worth };
+            let least = |a: usize, b: usize| worth.max(error(&shards[a]).saturating_add(error(&shards[b])));
             let best = pairs
-                .filter(|(by, heavy, _)| (margin(heavy.1)..=gap.saturating_sub(margin(heavy.1))).contains(by))
+                .filter(|(by, heavy, light)| (least(heavy.1, light.1)..=gap - margin).contains(by))
                 .min_by_key(|(by, ..)| by.abs_diff(gap / 2));
             if let Some((_, heavy, light)) = best {
                 return self.plan_move(heavy.1, heavy.2.clone(), Reason::Weight)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use isochrone_base::{NodeId, ShardId, Timestamp};
+use isochrone_base::{NodeId, ShardId, Timestamp, bank};
 
 use crate::affinity::Affinity;
 use crate::{Node, Plan, Reason, Shard, Survey};
@@ -17,6 +17,8 @@ const REGROUPING_PAUSE: Duration = Duration::from_secs(8);
 const BALANCING_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The pause before a failed merge is tried again begins at two seconds, and doubles so often.
 const BACKOFF_STEPS_MAX: u32 = 8;
+/// A change of a shard's weight may be noise until it has lasted so long.
+const CHANGE_LASTS: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Remembered {
@@ -31,6 +33,23 @@ struct Remembered {
     led_since: Timestamp,
     /// The merges that were to end it, and when the last one began.
     merges: (u32, Timestamp),
+    weight: u64,
+    /// The epoch that was weighed.
+    epoch: Option<u64>,
+    /// The changes of the weight that have not lasted yet, each with the time at which it will have.
+    changes: Vec<(u64, Timestamp)>,
+}
+
+impl Remembered {
+    /// Notes the shard's weight, and gives the largest change that has not lasted yet.
+    fn weigh(&mut self, shard: &Shard, now: Timestamp) -> u64 {
+        let (old, new) = (std::mem::replace(&mut self.weight, shard.weight()), shard.weight());
+        let is_same = self.epoch.replace(shard.at.epoch) == Some(shard.at.epoch);
+        let change = if is_same { old.abs_diff(new) } else { old.max(new) };
+        self.changes.retain(|(_, until)| now < *until);
+        self.changes.extend((change > 0).then(|| (change, now.plus_micros(CHANGE_LASTS.as_micros() as u64))));
+        self.changes.iter().map(|(change, _)| *change).max().unwrap_or(0)
+    }
 }
 
 /// See the module. Losing it costs a few moves.
@@ -95,6 +114,8 @@ impl Memory {
             shard.is_cold = !is_warm && age(kept.warm) >= survey.policy.merge_after;
             shard.has_old_size = shard.bytes.is_none();
             (shard.bytes, shard.load, shard.clients) = (Some(kept.bytes), kept.load, kept.clients.clone());
+            shard.weight_change =
+                if bank::has("brief-loads-move-replicas") { 0 } else { kept.weigh(shard, now) };
         }
     }
 }

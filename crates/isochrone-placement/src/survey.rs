@@ -7,6 +7,9 @@ use isochrone_base::{Key, KeyRange, Members, NodeId, RangeSet, ShardId, Term, Ti
 
 use crate::{Intent, Locality, Policy, Traffic};
 
+/// One request a second weighs as much as so many bytes: by default a shard is split at about the same weight of either.
+const BYTES_PER_LOAD: u64 = 48 << 10;
+
 /// Where a shard is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Descriptor {
@@ -201,6 +204,16 @@ pub struct Shard {
     pub heat: u64,
     /// From [`crate::Memory`]: a merge of it has failed lately.
     pub backs_off: bool,
+    /// From [`crate::Memory`]: by how much its weight has changed lately. All of it counts after a split or a
+    /// merge.
+    pub weight_change: u64,
+}
+
+impl Shard {
+    /// Its size and load together, in bytes.
+    pub(crate) fn weight(&self) -> u64 {
+        self.bytes.unwrap_or(0).saturating_add(self.load.saturating_mul(BYTES_PER_LOAD))
+    }
 }
 
 impl From<Descriptor> for Shard {
@@ -215,6 +228,7 @@ impl From<Descriptor> for Shard {
             is_grouped: false,
             heat: 0,
             backs_off: false,
+            weight_change: 0,
             merging: false,
             pinned: false,
             is_cold: false,

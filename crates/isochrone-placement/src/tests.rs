@@ -10,6 +10,7 @@ use isochrone_env::SplitMix64;
 
 use crate::*;
 
+mod noise;
 mod regroup;
 
 fn set_sticky(shard: &mut Shard, is_sticky: bool) {
@@ -22,6 +23,10 @@ struct Cluster {
     /// Shards whose leader is new: the next survey has no size for them.
     unmeasured: BTreeSet<ShardId>,
     last_id: u64,
+    /// The time between two rounds.
+    seconds: u64,
+    /// The moves of all rounds.
+    moves: usize,
 }
 
 impl Cluster {
@@ -54,7 +59,8 @@ impl Cluster {
             is_regrouping: false,
             policy: Arc::new(Policy::new(all, &BTreeMap::new())),
         };
-        Cluster { is, memory: Memory::default(), unmeasured: BTreeSet::new(), last_id: shards.into() }
+        let (memory, unmeasured) = Default::default();
+        Cluster { is, memory, unmeasured, last_id: shards.into(), seconds: 300, moves: 0 }
     }
 
     fn node(&mut self, node: u32) -> &mut Node {
@@ -66,15 +72,16 @@ impl Cluster {
         self.node(b).detours.insert(NodeId(a));
     }
 
-    /// Plans five minutes later, with each load at so many percent, and carries the plan out. Returns whether there was one.
+    /// Plans a round later, with each load at so many percent, and carries the plan out. Returns whether there was one.
     fn round(&mut self, percent: impl Fn() -> u64) -> bool {
-        self.is.now = self.is.now.plus_micros(300_000_000);
+        self.is.now = self.is.now.plus_micros(self.seconds * 1_000_000);
         let mut seen = self.is.clone();
         seen.shards.iter_mut().for_each(|s| s.load = s.load * percent() / 100);
         let unmeasured = std::mem::take(&mut self.unmeasured);
         seen.shards.iter_mut().filter(|s| unmeasured.contains(&s.at.shard)).for_each(|s| s.bytes = None);
         self.memory.steady(&mut seen);
         let plan = plan(&seen);
+        self.moves += plan.moves.len();
         let mut arriving = BTreeMap::<NodeId, usize>::new();
         for Shard { at, .. } in &mut self.is.shards {
             let leader = at.leader;
