@@ -66,13 +66,20 @@ struct Allocator<'a> {
     plan: Plan,
 }
 
-/// By how much a shard's weight may be wrong (PL3).
-fn error(shard: &Shard) -> u64 {
-    if bank::has("noise-moves-replicas") {
-        0
-    } else {
-        (shard.weight() / 4).saturating_add(shard.weight_change)
-    }
+/// By how much some shards have outweighed others throughout the last minute (PL3).
+fn lasting_excess(heavy: &[&Shard], light: &[&Shard]) -> u64 {
+    let excess = |weight: &dyn Fn(&Shard) -> u64| {
+        let [heavy, light] = [heavy, light].map(|side| side.iter().map(|shard| weight(shard)).sum::<u64>());
+        heavy.saturating_sub(light)
+    };
+    let moments = 0..heavy.first().map_or(0, |shard| shard.past_weights.len());
+    moments.map(|at| excess(&|shard| shard.past_weights[at])).fold(excess(&Shard::weight), u64::min)
+}
+
+/// By how much a sum of these weights may be wrong. Each may be so by a quarter, and errors partly cancel (PL3).
+fn error<'a>(shards: impl Iterator<Item = &'a &'a Shard>) -> u64 {
+    let squares: f64 = shards.map(|shard| (shard.weight() as f64 / 4.0).powi(2)).sum();
+    if bank::has("noise-moves-replicas") { 0 } else { squares.sqrt() as u64 }
 }
 
 fn changed(voters: &[NodeId], out: Option<NodeId>, new: Option<NodeId>) -> Vec<NodeId> {
@@ -439,11 +446,10 @@ impl<'a> Allocator<'a> {
         false
     }
 
-    /// By how much the difference of two nodes' weights may be wrong. The errors of many shards partly cancel.
-    fn error_between(&self, a: NodeId, b: NodeId) -> u64 {
-        let [a, b] = [a, b].map(|node| BTreeSet::from_iter(&self.nodes[&node].shards));
-        let errors = a.symmetric_difference(&b).map(|at| error(&self.survey.shards[**at]) as f64);
-        errors.map(|error| error * error).sum::<f64>().sqrt() as u64
+    /// The shards that a node holds and another does not.
+    fn held_only_by(&self, node: NodeId, other: NodeId) -> Vec<&'a Shard> {
+        let [own, others] = [node, other].map(|node| BTreeSet::from_iter(&self.nodes[&node].shards));
+        own.difference(&others).map(|at| &self.survey.shards[**at]).collect()
     }
 
     /// Plans that two nodes exchange a heavy replica for a light one. Returns whether there was such a pair.
@@ -451,8 +457,12 @@ impl<'a> Allocator<'a> {
         let shards = &self.survey.shards;
         let worth = self.survey.policy.zone(&[]).bytes_max / 8;
         for (from, to, gap) in self.uneven(|h| h.weight, WEIGHT_TOLERANCE) {
-            let margin = worth.max(self.error_between(from, to));
-            if gap / 2 < margin || !self.has_room(from) {
+            if gap < 2 * worth || !self.has_room(from) {
+                continue;
+            }
+            let (more, less) = (self.held_only_by(from, to), self.held_only_by(to, from));
+            let (gap, margin) = (lasting_excess(&more, &less), worth.max(error(more.iter().chain(&less))));
+            if gap < 2 * margin {
                 continue;
             }
             let movable = |from: NodeId, to| {
@@ -463,13 +473,18 @@ impl<'a> Allocator<'a> {
                 all.sort_unstable();
                 all
             };
+            // A grouped shard is large, and is not copied for a small gain.
+            let gain_min =
+                |shard: &Shard| if shard.is_grouped { worth.max(shard.weight() / 2) } else { worth };
             let (heavy, light) = (movable(from, to), movable(to, from));
             let pairs = heavy.iter().flat_map(|h| {
                 light.iter().take(EXCHANGES_TRIED).map(move |l| (h.0.saturating_sub(l.0), h, l))
             });
-            let least = |a: usize, b: usize| worth.max(error(&shards[a]).saturating_add(error(&shards[b])));
             let best = pairs
-                .filter(|(by, heavy, light)| (least(heavy.1, light.1)..=gap - margin).contains(by))
+                .filter(|(by, heavy, light)| {
+                    let (heavy, light) = (&shards[heavy.1], &shards[light.1]);
+                    *by <= gap - margin && lasting_excess(&[heavy], &[light]) >= gain_min(heavy)
+                })
                 .min_by_key(|(by, ..)| by.abs_diff(gap / 2));
             if let Some((_, heavy, light)) = best {
                 return self.plan_move(heavy.1, heavy.2.clone(), Reason::Weight)

@@ -9,7 +9,7 @@
 //!        the spread of replica counts, the spread of size and load. So planning ends. A move for a merge is the exception, and is
 //!        followed by one shard less.
 //!   PL3  Size and load count as they were until they have changed by a quarter ([`Memory`]): noise moves nothing.
-//!        Replicas move only for differences beyond that error, and beyond the changes that have not lasted yet.
+//!        Replicas move only for differences beyond that error which have lasted for a minute.
 //!
 //! Safety never depends on this crate. A bad plan costs bandwidth or availability.
 #![forbid(unsafe_code)]

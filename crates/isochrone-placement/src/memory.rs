@@ -1,6 +1,6 @@
 //! What the controller keeps from one survey to the next, so that noise moves nothing (PL3).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use isochrone_base::{NodeId, ShardId, Timestamp, bank};
@@ -17,8 +17,9 @@ const REGROUPING_PAUSE: Duration = Duration::from_secs(8);
 const BALANCING_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The pause before a failed merge is tried again begins at two seconds, and doubles so often.
 const BACKOFF_STEPS_MAX: u32 = 8;
-/// A change of a shard's weight may be noise until it has lasted so long.
-const CHANGE_LASTS: Duration = Duration::from_secs(60);
+/// Weights are noted so often, and kept for so long. Balancing therefore looks back for about a minute.
+const WEIGHING_PERIOD: Duration = Duration::from_secs(15);
+const WEIGHTS_KEPT: Duration = Duration::from_secs(75);
 
 #[derive(Default)]
 struct Remembered {
@@ -33,23 +34,6 @@ struct Remembered {
     led_since: Timestamp,
     /// The merges that were to end it, and when the last one began.
     merges: (u32, Timestamp),
-    weight: u64,
-    /// The epoch that was weighed.
-    epoch: Option<u64>,
-    /// The changes of the weight that have not lasted yet, each with the time at which it will have.
-    changes: Vec<(u64, Timestamp)>,
-}
-
-impl Remembered {
-    /// Notes the shard's weight, and gives the largest change that has not lasted yet.
-    fn weigh(&mut self, shard: &Shard, now: Timestamp) -> u64 {
-        let (old, new) = (std::mem::replace(&mut self.weight, shard.weight()), shard.weight());
-        let is_same = self.epoch.replace(shard.at.epoch) == Some(shard.at.epoch);
-        let change = if is_same { old.abs_diff(new) } else { old.max(new) };
-        self.changes.retain(|(_, until)| now < *until);
-        self.changes.extend((change > 0).then(|| (change, now.plus_micros(CHANGE_LASTS.as_micros() as u64))));
-        self.changes.iter().map(|(change, _)| *change).max().unwrap_or(0)
-    }
 }
 
 /// See the module. Losing it costs a few moves.
@@ -58,6 +42,8 @@ pub struct Memory {
     shards: BTreeMap<ShardId, Remembered>,
     /// When the first and the last step of the present regrouping were planned.
     regrouping: Option<(Timestamp, Timestamp)>,
+    /// The weights of all shards at earlier surveys, the oldest first.
+    weighings: VecDeque<(Timestamp, BTreeMap<ShardId, u64>)>,
 }
 
 impl Memory {
@@ -86,6 +72,7 @@ impl Memory {
             if survey.is_complete() { std::mem::take(&mut self.shards) } else { BTreeMap::new() };
         self.regrouping.take_if(|(_, last)| age(*last) > REGROUPING_PAUSE);
         survey.is_regrouping = self.regrouping.is_some_and(|(first, _)| age(first) < BALANCING_WAIT_MAX);
+        self.weighings.retain(|(at, _)| age(*at) < WEIGHTS_KEPT && !bank::has("brief-loads-move-replicas"));
         let heats = heats(survey);
         for (shard, (heat, noise)) in survey.shards.iter_mut().zip(heats) {
             let new = || Remembered { warm: now, leader: shard.at.leader, ..Remembered::default() };
@@ -114,8 +101,12 @@ impl Memory {
             shard.is_cold = !is_warm && age(kept.warm) >= survey.policy.merge_after;
             shard.has_old_size = shard.bytes.is_none();
             (shard.bytes, shard.load, shard.clients) = (Some(kept.bytes), kept.load, kept.clients.clone());
-            shard.weight_change =
-                if bank::has("brief-loads-move-replicas") { 0 } else { kept.weigh(shard, now) };
+            let past =
+                self.weighings.iter().map(|(_, weights)| weights.get(&shard.at.shard).map_or(0, |w| *w));
+            shard.past_weights = past.collect();
+        }
+        if survey.is_complete() && self.weighings.back().is_none_or(|(at, _)| age(*at) >= WEIGHING_PERIOD) {
+            self.weighings.push_back((now, survey.shards.iter().map(|s| (s.at.shard, s.weight())).collect()));
         }
     }
 }

@@ -204,15 +204,15 @@ pub struct Shard {
     pub heat: u64,
     /// From [`crate::Memory`]: a merge of it has failed lately.
     pub backs_off: bool,
-    /// From [`crate::Memory`]: by how much its weight has changed lately. All of it counts after a split or a
-    /// merge.
-    pub weight_change: u64,
+    /// From [`crate::Memory`]: its weight at some moments of the last minute, the same for all shards. Before
+    /// it existed, that was 0.
+    pub past_weights: Vec<u64>,
 }
 
 impl Shard {
-    /// Its size and load together, in bytes.
+    /// Its size and load together, in bytes. It is bounded, so that no report can make a sum overflow.
     pub(crate) fn weight(&self) -> u64 {
-        self.bytes.unwrap_or(0).saturating_add(self.load.saturating_mul(BYTES_PER_LOAD))
+        self.bytes.unwrap_or(0).saturating_add(self.load.saturating_mul(BYTES_PER_LOAD)).min(1 << 44)
     }
 }
 
@@ -228,7 +228,7 @@ impl From<Descriptor> for Shard {
             is_grouped: false,
             heat: 0,
             backs_off: false,
-            weight_change: 0,
+            past_weights: Vec::new(),
             merging: false,
             pinned: false,
             is_cold: false,
