@@ -101,7 +101,7 @@ impl Cluster {
         memory.steady(&mut survey);
         let planned = crate::blocking(move || (plan(&survey), survey)).await;
         let (mut plan, mut survey) = planned.map_err(Error::Internal)?;
-        if plan != Plan::default() {
+        if plan != Plan::default() || !read.is_empty() {
             // A node that has stood still may learn of its successor only when it reads the meta range.
             self.stored().await?;
         }
