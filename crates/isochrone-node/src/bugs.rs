@@ -40,6 +40,7 @@ isochrone_base::bugs! {
     "wrong-clock-serves" [SIM19] "nobody looks at what other nodes' clocks say";
     "news-spread-a-bad-clock" [CK5] "the news of a node that is out of service raise the others' clocks";
     "requests-spread-a-bad-clock" [CK5] "a node that is out of service sends requests with a time ahead";
+    "redirections-spread-a-bad-clock" [CK5] "a node that is out of service redirects with a time ahead";
     "lease-is-never-extended" [LV9] "all gateways stop when the meta range stalls";
     "minority-extends-a-lease" [LV4] "a node extends its lease by its own promise";
     "reader-ignores-extensions" [LV5] "a lease counts as over when its record has expired";

@@ -286,7 +286,7 @@ impl Liveness {
         }
         let cluster = self.cluster()?;
         // The router refuses only requests to other nodes, and this one may still lead the meta range.
-        if cluster.router.would_spread_a_bad_clock() {
+        if cluster.router.is_clock_ahead() && !bank::has("requests-spread-a-bad-clock") {
             return Err(Error::Unavailable("this node's time is ahead of the others'".into()));
         }
         if self.is_renewable(cluster.clock.now()) && self.renew(&cluster).await? {

@@ -78,7 +78,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_ts};
 use isochrone_base::version::Speaks;
-use isochrone_base::{Bytes, NodeId, Timestamp, keyspace};
+use isochrone_base::{Bytes, NodeId, Timestamp, bank, keyspace};
 use isochrone_clock::Hlc;
 use isochrone_consensus::Handle;
 use isochrone_env::Env;
@@ -587,7 +587,8 @@ impl Cluster {
         let grant = wants_grant.and_then(|request| self.grant(from, &request));
         let response = response.encode();
         let mut out = Vec::with_capacity(8 + response.len());
-        let hides_clock = is_misdirected && self.router.would_spread_a_bad_clock();
+        let hides_clock =
+            is_misdirected && self.router.is_clock_ahead() && !bank::has("redirections-spread-a-bad-clock");
         put_ts(&mut out, if hides_clock { now } else { self.clock.last() });
         if let Some(grant) = grant {
             grant.put(&mut out);

@@ -349,9 +349,9 @@ impl Router {
         self.hops.load(Ordering::Relaxed)
     }
 
-    /// CK5.
-    pub(super) fn would_spread_a_bad_clock(&self) -> bool {
-        self.is_clock_ahead.load(Ordering::Relaxed) && !bank::has("requests-spread-a-bad-clock")
+    /// Is this node out of service, with a time ahead of the others' (CK5)?
+    pub(super) fn is_clock_ahead(&self) -> bool {
+        self.is_clock_ahead.load(Ordering::Relaxed)
     }
 
     /// Gives the response, and its sender's clock.
@@ -363,7 +363,7 @@ impl Router {
         wait_max: Duration,
         span: Option<isochrone_base::trace::Span>,
     ) -> Result<(Response, Timestamp), CallError> {
-        if self.would_spread_a_bad_clock() {
+        if self.is_clock_ahead() && !bank::has("requests-spread-a-bad-clock") {
             return Err(CallError::Refused("the sender's time is ahead of the others'".into()));
         }
         let mut payload = Vec::with_capacity(body.len() + 64);

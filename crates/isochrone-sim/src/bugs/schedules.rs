@@ -59,6 +59,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("clock-steps-add-up", clock_steps::read_after_small_steps),
     ("news-spread-a-bad-clock", clock_steps::clock_just_out_of_bounds),
     ("requests-spread-a-bad-clock", clock_steps::clock_just_out_of_bounds),
+    ("redirections-spread-a-bad-clock", clock_steps::clock_just_out_of_bounds),
     ("frozen-group-must-be-awake", frozen::sole_leader),
     ("frozen-follower-rests", frozen::hibernating_followers),
     ("repair-copies-a-whole-group", repairs::node_is_lost::<false>),
