@@ -26,8 +26,9 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 pub struct Halving {
     /// The shard.
     pub shard: Descriptor,
-    /// The proposed half, or all its keys. The leader splits only a shard that is [too large](Halving::is_needed),
-    /// and does so in the middle unless these keys have a quarter to three quarters of its bytes.
+    /// The proposed half, or all its keys. The leader splits only a shard that is [too large](Halving::is_needed)
+    /// by its estimate or by measurement. It does so in the middle unless these keys have a quarter to three
+    /// quarters of its bytes.
     pub keys: RangeSet,
 }
 
