@@ -391,9 +391,14 @@ fn commits_with_and_without_appends_make_no_rule_undo_another() {
             false => in_a_tenant::<TENANTS>(random),
         }
     }
-    for workload in [mixed::<10>, mixed::<50>, mixed::<90>, mixed::<100>] {
+    // Only the commits without an append show that a tenant is divided. Where they are few, more are sampled.
+    let workloads: [(Workload, usize); 4] =
+        [(mixed::<10>, 1), (mixed::<50>, 1), (mixed::<90>, 5), (mixed::<100>, 1)];
+    for (workload, factor) in workloads {
         for nodes in [3, 5] {
-            assert!(Loaded::new(3, nodes, &[]).rest(workload).0 < 1.1);
+            let mut loaded = Loaded::new(3, nodes, &[]);
+            loaded.samples *= factor;
+            assert!(loaded.rest(workload).0 < 1.1);
         }
     }
 }
