@@ -61,6 +61,8 @@ pub fn clock_just_out_of_bounds(seed: u64) -> Result<(), String> {
     stage.until(SETTLE_MAX, "the node is out of service", |_| bad.cluster.clocks().is_out())?;
     // What it has spread before it could know is past by then.
     stage.wait(Duration::from_millis(400))?;
+    // Any work of the node may take a timestamp.
+    bad.clock.now();
     let (asked_at, answer) = stage.play(GOOD[1], "a misdirected read is answered", |node| async move {
         let (asked_at, mut body) = (node.clock.last(), Vec::new());
         put_ts(&mut body, asked_at);
@@ -72,7 +74,6 @@ pub fn clock_just_out_of_bounds(seed: u64) -> Result<(), String> {
     }
     let end = stage.now() + Duration::from_secs(10);
     while stage.now() < end {
-        // Any work of the node may take a timestamp.
         bad.clock.now();
         stage.step()?;
         for node in GOOD {
