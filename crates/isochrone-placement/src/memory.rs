@@ -17,9 +17,9 @@ const REGROUPING_PAUSE: Duration = Duration::from_secs(8);
 const BALANCING_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The pause before a failed merge is tried again begins at two seconds, and doubles so often.
 const BACKOFF_STEPS_MAX: u32 = 8;
-/// Weights are noted so often, and kept for so long. Balancing therefore looks back for about a minute.
+/// Weights are noted so often, and balancing looks back for at least so long.
 const WEIGHING_PERIOD: Duration = Duration::from_secs(15);
-const WEIGHTS_KEPT: Duration = Duration::from_secs(75);
+const WEIGHTS_LAST: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 struct Remembered {
@@ -72,7 +72,6 @@ impl Memory {
             if survey.is_complete() { std::mem::take(&mut self.shards) } else { BTreeMap::new() };
         self.regrouping.take_if(|(_, last)| age(*last) > REGROUPING_PAUSE);
         survey.is_regrouping = self.regrouping.is_some_and(|(first, _)| age(first) < BALANCING_WAIT_MAX);
-        self.weighings.retain(|(at, _)| age(*at) < WEIGHTS_KEPT && !bank::has("brief-loads-move-replicas"));
         let heats = heats(survey);
         for (shard, (heat, noise)) in survey.shards.iter_mut().zip(heats) {
             let new = || Remembered { warm: now, leader: shard.at.leader, ..Remembered::default() };
@@ -101,6 +100,22 @@ impl Memory {
             shard.is_cold = !is_warm && age(kept.warm) >= survey.policy.merge_after;
             shard.has_old_size = shard.bytes.is_none();
             (shard.bytes, shard.load, shard.clients) = (Some(kept.bytes), kept.load, kept.clients.clone());
+        }
+        self.weigh(survey);
+    }
+
+    /// Gives the shards their past weights, and notes the present ones.
+    fn weigh(&mut self, survey: &mut Survey) {
+        let now = survey.now;
+        let age = |of: Timestamp| Duration::from_micros(now.micros().saturating_sub(of.micros()));
+        if self.weighings.is_empty() && !bank::has("new-controller-balances-at-once") {
+            // A new controller has seen no weight last.
+            self.weighings.push_back(Default::default());
+        }
+        while self.weighings.get(1).is_some_and(|(at, _)| age(*at) >= WEIGHTS_LAST) {
+            self.weighings.pop_front();
+        }
+        for shard in survey.shards.iter_mut().filter(|_| !bank::has("brief-loads-move-replicas")) {
             let past =
                 self.weighings.iter().map(|(_, weights)| weights.get(&shard.at.shard).map_or(0, |w| *w));
             shard.past_weights = past.collect();

@@ -205,7 +205,7 @@ pub struct Shard {
     /// From [`crate::Memory`]: a merge of it has failed lately.
     pub backs_off: bool,
     /// From [`crate::Memory`]: its weight at some moments of the last minute, the same for all shards. Before
-    /// it existed, that was 0.
+    /// the controller knew of it, that was 0.
     pub past_weights: Vec<u64>,
 }
 

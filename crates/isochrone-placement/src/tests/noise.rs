@@ -75,6 +75,21 @@ fn a_burst_on_many_shards_of_a_node_moves_none_of_the_others() {
 }
 
 #[test]
+fn a_new_controller_waits_for_a_difference_to_last() {
+    bank::assert_finds("new-controller-balances-at-once", || {
+        let mut cluster = busy(120, &SplitMix64::split(1, "noise"));
+        let held = cluster.is.shards.iter_mut().filter(|shard| shard.at.members.contains(NodeId(1)));
+        held.for_each(|shard| shard.bytes = Some(16 << 20));
+        cluster.memory = Memory::default();
+        let moves = [6, 3].map(|rounds| {
+            (0..rounds).for_each(|_| _ = cluster.round(|| 100));
+            cluster.moves
+        });
+        assert!(moves[0] == 0 && moves[1] > 0, "{moves:?}");
+    });
+}
+
+#[test]
 fn many_shards_of_similar_sizes_are_levelled() {
     let mut cluster = Cluster::new(&[""; 2], 200, 1, &[("num_replicas", "1")]);
     cluster.settle();
