@@ -400,15 +400,17 @@ impl<'a> Regrouping<'a> {
 
     fn explain_pair(&self, pair: [usize; 2]) -> &'static str {
         let has_tenants = self.affinity.edges[&pair].divided.len() >= SAMPLES_MIN;
+        let is_entangled = pair.iter().any(|at| self.affinity.is_entangled(*at));
         match self.obstacle_of_pair(pair) {
             Some(Obstacle::System) => "sequences and notifications never share a shard with tables",
             Some(Obstacle::Zones) => "their zones or the regions of their clients differ",
             Some(Obstacle::Pinned) => "a leader was placed by hand",
             Some(Obstacle::Boundary) => "SPLIT AT has parted them",
-            _ if !self.survey.regroups() => "regrouping waits for healthy nodes and for regroup_load",
+            _ if !self.survey.has_traffic() => "regroup_load is 0, or above the cluster's load",
+            _ if !self.survey.regroups() => "regrouping waits for a node that is or was slow or unreachable",
+            _ if !has_tenants && !is_entangled => "that is too rare for a merge",
             Some(Obstacle::Size) => "together they would be too large",
             _ if has_tenants => "they are being aligned on their leading key",
-            _ if !pair.iter().any(|at| self.affinity.is_entangled(*at)) => "that is too rare for a merge",
             Some(Obstacle::Load) => "together they would have too much work for one node",
             None => "they may be merged",
         }

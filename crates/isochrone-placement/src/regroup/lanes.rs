@@ -184,8 +184,10 @@ impl Regrouping<'_> {
     pub(super) fn explain_appends(&self, at: usize) -> Vec<String> {
         let explain = |appends: Appends| {
             let count = appends.hosts.get(&at).filter(|_| self.lane_of(at, &appends).is_none())?;
-            let end = self.shard(appends.end).at.shard;
-            Some(format!("{count} sampled transactions add rows without a primary key to shard {end}"))
+            let (table, end) = (appends.table, self.shard(appends.end).at.shard);
+            Some(format!(
+                "{count} sampled transactions also add rows without a primary key to table {table} in shard {end}"
+            ))
         };
         Appends::all(self.survey, &self.affinity).into_iter().filter_map(explain).collect()
     }

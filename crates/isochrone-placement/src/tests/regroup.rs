@@ -281,6 +281,7 @@ fn nothing_is_regrouped_when_it_is_off_at_a_light_load_or_beside_a_slow_node() {
         loaded.cluster.node(3).is_on_probation = is_slow;
         loaded.rest(with_a_history);
         assert!(loaded.cluster.is.shards.iter().all(|shard| !shard.is_grouped));
+        assert!(loaded.explained(&key(0, 0, 0)).contains(if is_slow { "was slow" } else { "regroup_load" }));
     }
 }
 
