@@ -101,7 +101,9 @@ impl Cluster {
             )));
         }
         if !is_ready(&status, to) {
-            return Err(Error::Unavailable(format!("node {to} is not up to date with shard {shard}")));
+            return Err(Error::Unavailable(format!(
+                "node {to} does not answer, or lags behind in shard {shard}"
+            )));
         }
         // With a clock that was never set, nothing was served that the next one would have to know of.
         // A delayed node would pause the shard for longer than the next one waits for the read limit.

@@ -26,8 +26,9 @@ use crate::session::context::SessionContext;
 use crate::session::execute::inner::values_as;
 use crate::session::run::Reply;
 
-/// A leadership transfer is tried again for this long. A shard that has just been split is ready by then.
-const TRANSFER_RETRIED_FOR: Duration = Duration::from_secs(1);
+/// A leadership transfer is tried again for this long. A shard that has just been split is ready by then, and so
+/// is a node whose link has just come back.
+const TRANSFER_RETRIED_FOR: Duration = Duration::from_secs(3);
 const TRANSFER_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The table whose owner may run the statement. The others need a superuser.
