@@ -67,6 +67,8 @@ pub enum Scenario {
     SmallLimits,
     /// One node is killed again and again while transfers are prepared.
     Restarts,
+    /// Snapshots read lists at followers that slow disks keep behind.
+    Snapshots,
     /// Clients of etcd's API, while leaders move, die and are cut off, calls come again, and replicas move.
     Keys,
     /// Clients of topics, under the same faults.
@@ -74,7 +76,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 31] = [
+    pub(super) const ALL: [Scenario; 32] = [
         Scenario::Cluster,
         Scenario::Contention,
         Scenario::Registers,
@@ -104,6 +106,7 @@ impl Scenario {
         Scenario::Columns,
         Scenario::SmallLimits,
         Scenario::Restarts,
+        Scenario::Snapshots,
         Scenario::Keys,
         Scenario::Topics,
     ];
@@ -126,6 +129,16 @@ impl Scenario {
                 seconds: 10,
                 faults: with(&[(Fault::Kill, 500), (Fault::Flush, 1), (Fault::SlowDisk, 1)]),
                 ..Options::quiet(seed)
+            },
+            Scenario::Snapshots => Options {
+                seconds: 10,
+                accounts: 12,
+                clients: 2,
+                level: Level::RepeatableRead,
+                pause_us_max: 50_000,
+                workloads: BTreeSet::from([Workload::Append]),
+                faults: with(&[(Fault::SlowDisk, 1)]),
+                ..cluster
             },
             Scenario::Keys => Options {
                 nodes: 4,
