@@ -3,7 +3,7 @@
 //! Moves under way count as done. While some shard has no leader, the counts are not known, and only repairs are planned.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use isochrone_base::{NodeId, RangeSet, ShardId, bank, keyspace};
 
@@ -67,13 +67,13 @@ struct Allocator<'a> {
 }
 
 /// By how much some shards have outweighed others throughout the last minute (PL3).
-fn lasting_excess(heavy: &[&Shard], light: &[&Shard]) -> u64 {
+fn lasting_excess(survey: &Survey, heavy: &[&Shard], light: &[&Shard]) -> u64 {
     let excess = |weight: &dyn Fn(&Shard) -> u64| {
         let [heavy, light] = [heavy, light].map(|side| side.iter().map(|shard| weight(shard)).sum::<u64>());
         heavy.saturating_sub(light)
     };
-    let moments = 0..heavy.first().map_or(0, |shard| shard.past_weights.len());
-    moments.map(|at| excess(&|shard| shard.past_weights[at])).fold(excess(&Shard::weight), u64::min)
+    let past = survey.past_weights.iter().map(|then| excess(&|s| then.get(&s.at.shard).map_or(0, |w| *w)));
+    past.fold(excess(&Shard::weight), u64::min)
 }
 
 /// By how much a sum of these weights may be wrong. Each may be so by a quarter, and errors partly cancel (PL3).
@@ -448,8 +448,12 @@ impl<'a> Allocator<'a> {
 
     /// The shards that a node holds and another does not.
     fn held_only_by(&self, node: NodeId, other: NodeId) -> Vec<&'a Shard> {
-        let [own, others] = [node, other].map(|node| BTreeSet::from_iter(&self.nodes[&node].shards));
-        own.difference(&others).map(|at| &self.survey.shards[**at]).collect()
+        let is_held_by_other = |shard: &&Shard| match self.plan.moves.get(&shard.at.shard) {
+            Some(planned) => planned.voters.contains(&other),
+            None => self.survey.destination(shard).contains(&other),
+        };
+        let held = self.nodes[&node].shards.iter().map(|at| &self.survey.shards[*at]);
+        held.filter(|shard| !is_held_by_other(shard)).collect()
     }
 
     /// Plans that two nodes exchange a heavy replica for a light one. Returns whether there was such a pair.
@@ -461,7 +465,8 @@ impl<'a> Allocator<'a> {
                 continue;
             }
             let (more, less) = (self.held_only_by(from, to), self.held_only_by(to, from));
-            let (gap, margin) = (lasting_excess(&more, &less), worth.max(error(more.iter().chain(&less))));
+            let (gap, margin) =
+                (lasting_excess(self.survey, &more, &less), worth.max(error(more.iter().chain(&less))));
             if gap < 2 * margin {
                 continue;
             }
@@ -483,7 +488,7 @@ impl<'a> Allocator<'a> {
             let best = pairs
                 .filter(|(by, heavy, light)| {
                     let (heavy, light) = (&shards[heavy.1], &shards[light.1]);
-                    *by <= gap - margin && lasting_excess(&[heavy], &[light]) >= gain_min(heavy)
+                    *by <= gap - margin && lasting_excess(self.survey, &[heavy], &[light]) >= gain_min(heavy)
                 })
                 .min_by_key(|(by, ..)| by.abs_diff(gap / 2));
             if let Some((_, heavy, light)) = best {

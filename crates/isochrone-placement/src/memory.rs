@@ -1,6 +1,7 @@
 //! What the controller keeps from one survey to the next, so that noise moves nothing (PL3).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{NodeId, ShardId, Timestamp, bank};
@@ -43,7 +44,7 @@ pub struct Memory {
     /// When the first and the last step of the present regrouping were planned.
     regrouping: Option<(Timestamp, Timestamp)>,
     /// The weights of all shards at earlier surveys, the oldest first.
-    weighings: VecDeque<(Timestamp, BTreeMap<ShardId, u64>)>,
+    weighings: VecDeque<(Timestamp, Arc<BTreeMap<ShardId, u64>>)>,
 }
 
 impl Memory {
@@ -67,11 +68,10 @@ impl Memory {
         const COUNTED_AFTER: Duration = Duration::from_secs(12);
         let steady = |old: u64, new: u64| if old.abs_diff(new) > old / 4 { new } else { old };
         let now = survey.now;
-        let age = |of: Timestamp| Duration::from_micros(now.micros().saturating_sub(of.micros()));
         let mut before =
             if survey.is_complete() { std::mem::take(&mut self.shards) } else { BTreeMap::new() };
-        self.regrouping.take_if(|(_, last)| age(*last) > REGROUPING_PAUSE);
-        survey.is_regrouping = self.regrouping.is_some_and(|(first, _)| age(first) < BALANCING_WAIT_MAX);
+        self.regrouping.take_if(|(_, last)| age(*last, now) > REGROUPING_PAUSE);
+        survey.is_regrouping = self.regrouping.is_some_and(|(first, _)| age(first, now) < BALANCING_WAIT_MAX);
         let heats = heats(survey);
         for (shard, (heat, noise)) in survey.shards.iter_mut().zip(heats) {
             let new = || Remembered { warm: now, leader: shard.at.leader, ..Remembered::default() };
@@ -82,7 +82,7 @@ impl Memory {
             if kept.leader != shard.at.leader {
                 (kept.leader, kept.led_since) = (shard.at.leader, now);
             }
-            if age(kept.led_since) >= COUNTED_AFTER {
+            if age(kept.led_since, now) >= COUNTED_AFTER {
                 kept.load = steady(kept.load, shard.load);
                 kept.clients = clients(shard, &survey.nodes, kept.clients.as_deref());
             }
@@ -91,39 +91,43 @@ impl Memory {
                 kept.heat = steady(kept.heat, heat);
             }
             shard.heat = kept.heat;
-            shard.backs_off = age(kept.merges.1) < Duration::from_secs(1 << kept.merges.0);
+            shard.backs_off = age(kept.merges.1, now) < Duration::from_secs(1 << kept.merges.0);
             let is_warm = heat > 0
                 || (survey.policy.split_load > 0 && kept.load.max(shard.load) > survey.policy.split_load / 8);
             if is_warm {
                 kept.warm = now;
             }
-            shard.is_cold = !is_warm && age(kept.warm) >= survey.policy.merge_after;
+            shard.is_cold = !is_warm && age(kept.warm, now) >= survey.policy.merge_after;
             shard.has_old_size = shard.bytes.is_none();
             (shard.bytes, shard.load, shard.clients) = (Some(kept.bytes), kept.load, kept.clients.clone());
         }
         self.weigh(survey);
     }
 
-    /// Gives the shards their past weights, and notes the present ones.
+    /// Gives the survey the past weights, and notes the present ones.
     fn weigh(&mut self, survey: &mut Survey) {
         let now = survey.now;
-        let age = |of: Timestamp| Duration::from_micros(now.micros().saturating_sub(of.micros()));
         if self.weighings.is_empty() && !bank::has("new-controller-balances-at-once") {
             // A new controller has seen no weight last.
             self.weighings.push_back(Default::default());
         }
-        while self.weighings.get(1).is_some_and(|(at, _)| age(*at) >= WEIGHTS_LAST) {
+        while self.weighings.get(1).is_some_and(|(at, _)| age(*at, now) >= WEIGHTS_LAST) {
             self.weighings.pop_front();
         }
-        for shard in survey.shards.iter_mut().filter(|_| !bank::has("brief-loads-move-replicas")) {
-            let past =
-                self.weighings.iter().map(|(_, weights)| weights.get(&shard.at.shard).map_or(0, |w| *w));
-            shard.past_weights = past.collect();
+        if !bank::has("brief-loads-move-replicas") {
+            survey.past_weights = self.weighings.iter().map(|(_, weights)| weights.clone()).collect();
         }
-        if survey.is_complete() && self.weighings.back().is_none_or(|(at, _)| age(*at) >= WEIGHING_PERIOD) {
-            self.weighings.push_back((now, survey.shards.iter().map(|s| (s.at.shard, s.weight())).collect()));
+        if survey.is_complete()
+            && self.weighings.back().is_none_or(|(at, _)| age(*at, now) >= WEIGHING_PERIOD)
+        {
+            let weights = survey.shards.iter().map(|shard| (shard.at.shard, shard.weight()));
+            self.weighings.push_back((now, Arc::new(weights.collect())));
         }
     }
+}
+
+fn age(of: Timestamp, now: Timestamp) -> Duration {
+    Duration::from_micros(now.micros().saturating_sub(of.micros()))
 }
 
 /// The domain that sends two thirds of the requests, or did and still sends half.

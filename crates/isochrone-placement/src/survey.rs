@@ -204,9 +204,6 @@ pub struct Shard {
     pub heat: u64,
     /// From [`crate::Memory`]: a merge of it has failed lately.
     pub backs_off: bool,
-    /// From [`crate::Memory`]: its weight at some moments of the last minute, the same for all shards. Before
-    /// the controller knew of it, that was 0.
-    pub past_weights: Vec<u64>,
 }
 
 impl Shard {
@@ -228,7 +225,6 @@ impl From<Descriptor> for Shard {
             is_grouped: false,
             heat: 0,
             backs_off: false,
-            past_weights: Vec::new(),
             merging: false,
             pinned: false,
             is_cold: false,
@@ -305,6 +301,8 @@ pub struct Survey {
     pub traffic: Arc<Traffic>,
     /// From [`crate::Memory`]: shards are being regrouped, which would soon upset any balance.
     pub is_regrouping: bool,
+    /// From [`crate::Memory`]: the weights at some moments of the last minute. A shard that is missing had none.
+    pub past_weights: Vec<Arc<BTreeMap<ShardId, u64>>>,
 }
 
 impl Survey {

@@ -57,6 +57,7 @@ impl Cluster {
             targets: BTreeMap::new(),
             traffic: Arc::default(),
             is_regrouping: false,
+            past_weights: Vec::new(),
             policy: Arc::new(Policy::new(all, &BTreeMap::new())),
         };
         let (memory, unmeasured) = Default::default();

@@ -53,6 +53,7 @@ impl Controller {
             policy: Arc::new(Policy::new(Settings::default(), &BTreeMap::new())),
             traffic: Arc::new(Traffic::new((0..TENANTS).map(sample).collect())),
             is_regrouping: false,
+            past_weights: Vec::new(),
         };
         Controller { survey, halvings: Halvings::default() }
     }

@@ -93,7 +93,7 @@ impl Stage {
             let mut survey = self.survey()?;
             Memory::default().steady(&mut survey);
             // Any difference counts here, however long it has lasted.
-            survey.shards.iter_mut().for_each(|shard| shard.past_weights.clear());
+            survey.past_weights.clear();
             if survey.is_complete() && survey.targets.is_empty() && plan(&survey) == Plan::default() {
                 return Ok(survey);
             }

@@ -127,6 +127,7 @@ impl Cluster {
             policy,
             traffic: Arc::default(),
             is_regrouping: false,
+            past_weights: Vec::new(),
         }
     }
 
