@@ -37,6 +37,7 @@ from harness.nodes import BINARY
 from harness.processes import run
 
 SHARDS = 10
+REST_SECONDS = 20
 CLIENTS_PER_NODE = 10
 LEVELS = ["read committed", "serializable"]
 TPCC = Path(__file__).resolve().parent / "tpcc"
@@ -102,6 +103,16 @@ def traced(system: System, driver: Driver) -> Run:
     return result
 
 
+def warm_up(once: Callable[[], Run], seconds: int, runs_max: int) -> list[Run]:
+    """Repeats a run of so many seconds until placement has followed its workload and come to rest."""
+    runs: list[Run] = []
+    at_rest = 0
+    while len(runs) < runs_max and at_rest < REST_SECONDS:
+        runs.append(once())
+        at_rest = 0 if runs[-1].costs["steps"] else at_rest + seconds
+    return runs
+
+
 def print_heading(columns: str) -> None:
     print("|", columns.replace("|", " | "), "|\n" + "|---" * len(columns.split("|")) + "|")
 
@@ -136,15 +147,15 @@ class Benchmark:
     systems: list[System]
     options: argparse.Namespace
     totals: dict[str, Counter[str]] = dataclasses.field(default_factory=lambda: defaultdict(Counter))
-    warm_up_runs: int = 0  # Before each workload, for placement to follow it. They are not measured.
+    warm_up_runs: int = 0  # The most runs before each workload; see `warm_up`.
 
     def compare(self, workload: str, driver: Driver) -> Counter[str]:
         """Prints a row for each system, and gives the number of transactions that each has committed."""
         warm_ups = {}
         for system in self.systems:
-            warm_ups[system.name] = [
-                drive(system, driver) for _ in range(self.warm_up_runs if system.is_isochrone else 0)
-            ]
+            runs_max = self.warm_up_runs if system.is_isochrone else 0
+            once = functools.partial(drive, system, driver)
+            warm_ups[system.name] = warm_up(once, self.options.seconds, runs_max)
             system.settle()
         turns = [[drive(system, driver) for system in self.systems] for _ in range(self.options.runs)]
         medians = [sorted(runs, key=lambda each: each.rate)[len(runs) // 2] for runs in zip(*turns)]

@@ -11,8 +11,10 @@ or SPLIT AT. Only by-size also runs sysbench and TPC-C.
 The part capped gives each node the same share of a core, and needs root. Tenants and clients grow with the
 nodes, each client uses any tenant, and only size splits the tables. A transaction reads two tables or writes
 them and an index, within one tenant. In the unaligned one each table has another tenant, so that no placement
-can keep it together. Each workload first runs for --warm-up seconds, in which placement may follow it. A
-ratio is to the next smaller cluster, and the busiest node's processor time is a multiple of the mean.
+can keep it together. A ratio is to the next smaller cluster, and the busiest node's processor time is a
+multiple of the mean.
+
+On split tables, each workload first runs until placement has rested for 20 s, or for --warm-up seconds.
 
 The part hot writes within tenants on the largest capped cluster. First all tenants are equally busy, then the
 first quarter has four fifths of the transactions, and then the last quarter. Each of these phases lasts for
@@ -127,6 +129,11 @@ def measure(system: System, script: str, seconds: int) -> tuple[Run, float]:
         return run, max(used) / statistics.mean(used)
 
 
+def warm_up(system: System, script: str, options: argparse.Namespace) -> list[Run]:
+    seconds = options.seconds
+    return headline.warm_up(lambda: measure(system, script, seconds)[0], seconds, options.warm_up // seconds)
+
+
 def require_writes(system: System, written: int) -> None:
     require(system, f"sum(balance) = {written} FROM accounts")
     require(system, f"sum(amount) = {written} FROM ledger")
@@ -140,10 +147,11 @@ def capped(binary: Path, options: argparse.Namespace) -> None:
         with capped_cluster(binary, size, options) as system:
             written = 0
             for name, script in WORKLOADS.items():
-                lengths = [options.warm_up, *[options.seconds] * options.runs]
-                runs = [measure(system, script, seconds) for seconds in lengths]
-                written += sum(run.transactions for run, _ in runs if script != READ)
-                run, busiest = sorted(runs[1:], key=lambda each: each[0].rate)[options.runs // 2]
+                early = warm_up(system, script, options)
+                runs = [measure(system, script, options.seconds) for _ in range(options.runs)]
+                if script != READ:
+                    written += sum(run.transactions for run in [*early, *(run for run, _ in runs)])
+                run, busiest = sorted(runs, key=lambda each: each[0].rate)[options.runs // 2]
                 cpu, entries, messages = (
                     run.costs[cost] / run.transactions for cost in ("cpu_us", "entries", "messages")
                 )
@@ -174,7 +182,7 @@ def main() -> None:
     parser = headline.argument_parser(__doc__, parts)
     parser.add_argument("--sizes", type=int, nargs="+", default=[1, 3, 9], help="of the capped clusters")
     parser.add_argument("--share", type=float, default=0.15, help="of a core, for each capped node")
-    parser.add_argument("--warm-up", type=int, default=120, help="seconds before each workload on split tables")
+    parser.add_argument("--warm-up", type=int, default=120, help="most seconds before a workload on split tables")
     parser.add_argument("--cgroup", type=Path, help="the parent of the nodes' cgroups; by default, this one")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(parts):
