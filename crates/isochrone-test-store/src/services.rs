@@ -202,6 +202,11 @@ impl NodeServices for Services {
     }
 
     fn transfer_leader(&self, shard: ShardId, to: NodeId) -> Reply<'_, ()> {
+        if self.cluster.members.get(&to).is_some_and(|member| lock(member).is_cut_off) {
+            return Box::pin(std::future::ready(Err(Error::Unavailable(format!(
+                "node {to} does not answer"
+            )))));
+        }
         lock(&self.cluster.leaders).insert(shard, to);
         reply(())
     }
