@@ -85,6 +85,9 @@ pub struct BatchRead<'a> {
     pub ranges: &'a [KeyRange],
     /// How they are scanned.
     pub options: ScanOptions,
+    /// They are entries of a secondary index, whose rows will be read too. The key of such a row is this prefix
+    /// and the entry's value.
+    pub table: Option<&'a [u8]>,
 }
 
 impl<'a> BatchRead<'a> {
@@ -95,12 +98,13 @@ impl<'a> BatchRead<'a> {
             lock,
             ranges: &[],
             options: ScanOptions { reverse: false, rows_max: 1 },
+            table: None,
         }
     }
 
     /// Keys and ranges, without locks.
     pub fn unlocked(keys: &'a [Key], ranges: &'a [KeyRange], options: ScanOptions) -> BatchRead<'a> {
-        BatchRead { keys: keys.into(), lock: Lock::None, ranges, options }
+        BatchRead { keys: keys.into(), lock: Lock::None, ranges, options, table: None }
     }
 }
 

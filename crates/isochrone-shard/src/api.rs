@@ -10,7 +10,7 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, PieceNo, RangeSet, ShardId, T
 pub use isochrone_kv::{BoxFuture, Computed, Conflict, LockMode, ReadAs};
 
 use crate::reads::changes::{ChangePage, ChangeRequest};
-pub use crate::reads::lookups::{Answers, Lookups};
+pub use crate::reads::lookups::{Answers, Lookups, look_up_with_rows};
 
 /// One version as a reader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]

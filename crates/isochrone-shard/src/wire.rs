@@ -22,7 +22,7 @@ use isochrone_kv::ScanOptions;
 pub use self::response::Response;
 use crate::api::{
     BoxFuture, Decision, Error, Fix, FollowUp, LockIf, LockMode, Lookups, Mode, Piece, PieceId, ReadAs,
-    ReadSpan, ShardClient, Write,
+    ReadSpan, ShardClient, Write, look_up_with_rows,
 };
 use crate::reads::changes::{Change, ChangeKind, ChangeRequest, Position};
 use crate::replica::command::{mode_byte, mode_of, put_pieces, take_pieces};
@@ -288,14 +288,16 @@ fn put_lookups(out: &mut Vec<u8>, lookups: &Lookups) {
     put_bool(out, lookups.options.reverse);
     put_u64(out, lookups.options.rows_max as u64);
     put_u64(out, lookups.bytes_max as u64);
+    lookups.table.iter().for_each(|table| put_bytes(out, table));
 }
 
-fn take_lookups(r: &mut Reader) -> Result<Lookups, DecodeError> {
+fn take_lookups(r: &mut Reader, has_table: bool) -> Result<Lookups, DecodeError> {
     Ok(Lookups {
         keys: take_list(r, 1, Reader::key)?,
         ranges: take_list(r, 2, take_range)?,
         options: ScanOptions { reverse: take_bool(r)?, rows_max: clip(r.u64()?) },
         bytes_max: clip(r.u64()?),
+        table: has_table.then(|| r.key()).transpose()?,
     })
 }
 
@@ -466,7 +468,7 @@ impl Request {
                 put_duration(&mut out, *wait_max);
             }
             Request::LookUp(who, lookups) => {
-                out.push(0x62);
+                out.push(if lookups.table.is_some() { 0x76 } else { 0x62 });
                 put_who(&mut out, *who);
                 put_lookups(&mut out, lookups);
             }
@@ -597,7 +599,7 @@ impl Request {
                 wait_max: take_duration(r)?,
             },
             0x61 => Request::Downgrade(r.txn()?, r.key()?, take_lock_mode(r)?),
-            0x62 => Request::LookUp(take_who(r, version)?, take_lookups(r)?),
+            0x62 | 0x76 => Request::LookUp(take_who(r, version)?, take_lookups(r, kind == 0x76)?),
             0x73 => Request::LockAndList(r.txn()?, r.key()?, take_range(r)?),
             0x74 => Request::Notice(take_list(r, 26, take_id)?, r.ts()?),
             0x75 => Request::FollowUps(take_list(r, 27, take_follow_up)?),
@@ -719,7 +721,7 @@ impl Request {
                     answer(client.compute(who, &range, program).await, Response::Computed)
                 }
                 Request::LookUp(who, lookups) => {
-                    answer(client.look_up(who, &lookups).await, Response::Answers)
+                    answer(look_up_with_rows(client, who, &lookups).await, Response::Answers)
                 }
                 Request::Changes(request) => answer(client.changes(&request).await, Response::Changes),
                 Request::Prepare(piece) => answer(client.prepare(piece).await, Response::Prepared),

@@ -185,6 +185,11 @@ impl TestStore {
         self.link.pushed_down_rows.load(Relaxed)
     }
 
+    /// How many reads and commits this node has sent to the shards.
+    pub fn requests(&self) -> u64 {
+        self.link.requests.load(Relaxed)
+    }
+
     /// How many of this node's single-row writes the shards have committed.
     pub fn single_row_writes(&self) -> u64 {
         self.link.single_row_writes.load(Relaxed)

@@ -24,13 +24,22 @@ pub(crate) struct Link {
     pub commit_delay_ms: AtomicU64,
     pub pushed_down_rows: AtomicU64,
     pub single_row_writes: AtomicU64,
+    pub requests: AtomicU64,
 }
 
 impl Link {
     pub fn new(node: NodeId, shards: Arc<SharedShards>) -> Arc<Link> {
-        let [commit_delay_ms, pushed_down_rows, single_row_writes] = [0; 3].map(AtomicU64::new);
+        let [commit_delay_ms, pushed_down_rows, single_row_writes, requests] = [0; 4].map(AtomicU64::new);
         let yields = shards.are_tiny.into();
-        Arc::new(Link { node, shards, yields, commit_delay_ms, pushed_down_rows, single_row_writes })
+        Arc::new(Link {
+            node,
+            shards,
+            yields,
+            commit_delay_ms,
+            pushed_down_rows,
+            single_row_writes,
+            requests,
+        })
     }
 
     fn owner(&self, txn: TxnId) -> Owner {
@@ -38,6 +47,7 @@ impl Link {
     }
 
     fn send<'a, T: 'a>(&self, request: impl FnOnce() -> Reply<'a, T> + Send + 'a) -> Reply<'a, T> {
+        self.requests.fetch_add(1, Relaxed);
         if !self.yields.load(Relaxed) {
             return request();
         }
@@ -104,7 +114,7 @@ impl ShardClient for Link {
     }
 
     fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> Reply<'a, Answers> {
-        self.send(move || self.shards.local.look_up(who, lookups))
+        self.send(move || Box::pin(isochrone_shard::api::look_up_with_rows(&self.shards.local, who, lookups)))
     }
 
     fn changes<'a>(&'a self, request: &'a ChangeRequest) -> Reply<'a, ChangePage> {

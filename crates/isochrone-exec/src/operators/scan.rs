@@ -114,10 +114,16 @@ pub(crate) async fn announce(
     rows_max: usize,
     x: &mut Exec<'_>,
 ) {
-    if keys.len() + ranges.len() > 1 {
-        x.txn
-            .announce(BatchRead::unlocked(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max }))
-            .await;
+    let Some(first) = keys.first().or(ranges.first().map(|range| &range.start)) else { return };
+    // The values of inverted and vector indexes are more than keys of rows.
+    let leads_to_rows = !scan.covering
+        && scan.searches.is_empty()
+        && scan.nearest.is_none()
+        && !first.starts_with(&scan.reader.primary_prefix);
+    if leads_to_rows || keys.len() + ranges.len() > 1 {
+        let batch = BatchRead::unlocked(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max });
+        let table = leads_to_rows.then_some(&scan.reader.primary_prefix[..]);
+        x.txn.announce(BatchRead { table, ..batch }).await;
     }
 }
 

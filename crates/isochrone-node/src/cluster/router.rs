@@ -473,7 +473,13 @@ impl ShardClient for Router {
             Reading::Local => self.local.look_up(who, lookups),
             Reading::Remote => {
                 let request = Request::LookUp(who, lookups.clone());
-                Box::pin(self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Answers)))
+                Box::pin(async move {
+                    let answers = self.ask(key, request, ANSWER_WAIT_MAX, expect!(Response::Answers)).await?;
+                    if let Some(row) = lookups.row_keys(&answers).next() {
+                        self.sampler.note_read(who.txn, &row);
+                    }
+                    Ok(answers)
+                })
             }
         }
     }

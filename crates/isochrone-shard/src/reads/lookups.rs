@@ -6,12 +6,14 @@
 //!
 //! A batch waits only for the lease. It leaves out each lookup that is not wholly in the shard, meets an
 //! undecided write, is uncertain, fails, or does not fit. The caller then reads that one by itself.
+//!
+//! For another node, a batch of index entries is followed by a batch of their rows ([`look_up_with_rows`]).
 
 use isochrone_base::{Bytes, Key, KeyRange, RangeSet};
 use isochrone_kv::ScanOptions;
 use isochrone_storage::mvcc::Newest;
 
-use crate::api::{Error, Page, ReadAs, Seen};
+use crate::api::{Error, Page, ReadAs, Seen, ShardClient};
 use crate::reads::read::{Step, join, row_for, stops_unless_visible, without};
 use crate::reads::tscache::key_hash;
 use crate::reads::view::{NoticedPieces, View};
@@ -41,6 +43,8 @@ pub struct Lookups {
     pub options: ScanOptions,
     /// Bytes of all rows together.
     pub bytes_max: usize,
+    /// See [`isochrone_kv::BatchRead::table`].
+    pub table: Option<Key>,
 }
 
 impl Lookups {
@@ -50,6 +54,14 @@ impl Lookups {
     /// The key that it is routed by.
     pub fn key(&self) -> &[u8] {
         self.keys.first().or(self.ranges.first().map(|range| &range.start)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The keys of the rows that the answered entries lead to, if it names their table.
+    pub fn row_keys(&self, answers: &Answers) -> impl Iterator<Item = Key> {
+        let found = answers.rows.iter().take(self.keys.len()).flatten().flatten().map(|seen| &seen.value);
+        let scanned = answers.pages.iter().flatten().flat_map(|page| &page.rows).map(|(_, value)| value);
+        let entries = found.chain(scanned).take(Lookups::COUNT_MAX);
+        entries.map_while(|entry| Some([self.table.as_deref()?, entry].concat()))
     }
 
     /// A range that holds all its keys and ranges.
@@ -66,10 +78,26 @@ impl Lookups {
 /// The answers to [`Lookups`], in their order. One that is `None`, or missing at the end, was left out.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Answers {
-    /// For the keys.
+    /// For the keys, and then for [`Lookups::row_keys`].
     pub rows: Vec<Option<Option<Seen>>>,
     /// For the ranges.
     pub pages: Vec<Option<Page>>,
+}
+
+/// [`ShardClient::look_up`], which also answers those of [`Lookups::row_keys`] that lie in the shard of the first.
+pub async fn look_up_with_rows(
+    shards: &dyn ShardClient,
+    who: ReadAs,
+    lookups: &Lookups,
+) -> Result<Answers, Error> {
+    let mut answers = shards.look_up(who, lookups).await?;
+    let keys = Vec::from_iter(lookups.row_keys(&answers));
+    if !keys.is_empty() && lookups.keys.len() <= Lookups::COUNT_MAX {
+        let rows = Lookups { keys, ranges: Vec::new(), table: None, ..*lookups };
+        answers.rows.resize(lookups.keys.len(), None);
+        answers.rows.extend(shards.look_up(who, &rows).await.unwrap_or_default().rows);
+    }
+    Ok(answers)
 }
 
 impl Shard {

@@ -293,7 +293,7 @@ fn a_batch_is_answered_whole_or_left_to_the_leader() {
     let look_up = |keys: &[&str]| {
         let (keys, ranges) = (keys.iter().map(|key| Key::from(*key)).collect(), vec![KeyRange::new(A, C)]);
         let options = ScanOptions { reverse: false, rows_max: 9 };
-        let (who, lookups) = (p.present(), Lookups { keys, ranges, options, bytes_max: 9_999 });
+        let (who, lookups) = (p.present(), Lookups { keys, ranges, options, bytes_max: 9_999, table: None });
         let here = p.r.client.look_up_here(who, &lookups).ok();
         here.inspect(|here| assert_eq!(Ok(here), now(p.w.client.look_up(who, &lookups)).as_ref())).is_some()
     };

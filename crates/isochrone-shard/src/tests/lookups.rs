@@ -14,6 +14,7 @@ fn lookups(names: &[&str]) -> Lookups {
         ranges: names.iter().map(|name| KeyRange::prefix(name.as_bytes())).collect(),
         options: ScanOptions { reverse: false, rows_max: 8 },
         bytes_max: 1 << 20,
+        table: None,
     }
 }
 
@@ -36,6 +37,7 @@ fn rd3_answers_are_those_of_single_reads() {
             ranges: numbers.iter().map(|n| KeyRange::new(name(*n), name(n + 1 + n % 9))).collect(),
             options: ScanOptions { reverse, rows_max },
             bytes_max: 1 << 20,
+            table: None,
         };
         let answers = now(w.client.look_up(who, &batch)).unwrap();
         assert_eq!(answers.rows, Vec::from_iter(batch.keys.iter().map(|k| now(w.client.get(who, k)).ok())));
@@ -63,6 +65,27 @@ fn what_is_prepared_uncertain_elsewhere_or_too_large_is_left_out() {
     assert!(answers.pages.iter().map(Option::is_some).eq(expected));
     let answers = now(w.client.look_up(who, &Lookups { bytes_max: 4, ..batch })).unwrap();
     assert!(answers.rows.is_empty() && answers.pages.iter().all(Option::is_none));
+}
+
+#[test]
+fn rd3_rows_follow_their_entries_unless_they_are_prepared_or_elsewhere() {
+    let w = World::new();
+    for (txn, (key, value)) in
+        (1..).zip([("a", "1"), ("b1", "2"), ("b2", "3"), ("b3", "4"), ("c1", "x"), ("c2", "y")])
+    {
+        w.put(txn, key, value);
+    }
+    w.prepare(&one(8, &[("c3", "z")], None, w.now()));
+    let who = as_of(9, w.now());
+    let rows_in = |table: &str| {
+        let batch =
+            Lookups { keys: vec!["a".into(), "a0".into()], table: Some(table.into()), ..lookups(&["b"]) };
+        let answers = now(look_up_with_rows(&*w.client, who, &batch)).unwrap();
+        assert!(batch.row_keys(&answers).eq((1..=4).map(|n| Key::from(format!("{table}{n}")))));
+        Vec::from_iter(answers.rows.into_iter().skip(2).map(|row| row.map(|row| row.map(|seen| seen.value))))
+    };
+    assert_eq!(rows_in("c"), [Some(Some("x".into())), Some(Some("y".into())), None, Some(None)]);
+    assert!(rows_in("z").iter().all(Option::is_none));
 }
 
 #[test]

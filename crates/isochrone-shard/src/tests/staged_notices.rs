@@ -87,6 +87,7 @@ fn r37_every_kind_of_read_sees_the_rows_however_far_they_are_resolved() {
                 expected.reverse();
             }
             let batch = Lookups {
+                table: None,
                 keys: keys.iter().map(|key| Key::from(key.as_str())).collect(),
                 ranges: keys.iter().map(|key| KeyRange::prefix(key.as_bytes())).collect(),
                 options: ScanOptions { reverse: seed % 2 == 0, rows_max: 2 },

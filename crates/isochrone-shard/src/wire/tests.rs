@@ -95,12 +95,12 @@ fn request() -> impl Strategy<Value = Request> {
             bytes_max,
         },
     );
-    let lookups = (who(), vec(key(), 0..4), vec(range(), 0..4), any::<(bool, usize, usize)>()).prop_map(
-        |(who, keys, ranges, (reverse, rows_max, bytes_max))| {
-            let options = ScanOptions { reverse, rows_max };
-            Request::LookUp(who, Lookups { keys, ranges, options, bytes_max })
-        },
-    );
+    let lookups =
+        (who(), vec(key(), 0..4), vec(range(), 0..4), any::<(bool, usize, usize)>(), option::of(key()))
+            .prop_map(|(who, keys, ranges, (reverse, rows_max, bytes_max), table)| {
+                let options = ScanOptions { reverse, rows_max };
+                Request::LookUp(who, Lookups { keys, ranges, options, bytes_max, table })
+            });
     let lock = (txn(), key(), 0..5usize, ts(), any::<u64>()).prop_map(|(txn, key, mode, read_ts, ns)| {
         let (mode, wait_max) = (LockMode::ALL[mode], Duration::from_nanos(ns));
         Request::Lock { txn, key, mode, read_ts, wait_max, reads: ns % 2 == 0 }

@@ -561,6 +561,49 @@ async fn setval_is_heard_everywhere() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_transfer_waits_a_little_for_a_node_that_returns() {
+    const TRANSFER: &str = "alter shard 2 transfer leader to 2";
+    let cluster = Cluster::new();
+    let mut a = cluster.client(0).await;
+    cluster.stores[1].set_reachable(false);
+    assert!(a.run(TRANSFER).await.contains("node 2 does not answer"));
+    let returns = async {
+        pause(Duration::from_secs(2)).await;
+        cluster.stores[1].set_reachable(true);
+    };
+    tokio::join!(a.ok(TRANSFER), returns);
+    assert_eq!(a.rows("select leader from isochrone.shards where shard = 2").await, ["2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_come_with_their_index_entries_once_the_upgrade_is_finished() {
+    let stores = TestStore::upgrading(2);
+    let gateways = Vec::from_iter(stores.iter().map(|store| database_on(store.clone())));
+    let mut far = Client::new(&gateways[1]).await;
+    far.ok("create table t (id int primary key, name int unique, kind int, n int); create index on t (kind)")
+        .await;
+    far.ok("insert into t select i, -i, i / 3, 2 * i from generate_series(1, 3000) i").await;
+    let queries =
+        [("name = -7", "14"), ("kind = 5", "96"), ("name in (-1, -9)", "20"), ("kind in (1, 9)", "192")];
+    for requests in [2, 1] {
+        for (condition, sum) in queries {
+            let query = format!("select sum(n) from t where {condition}");
+            far.ok(&format!(
+                "begin isolation level repeatable read; select from t where id = 1; explain {query}"
+            ))
+            .await;
+            let before = stores[1].requests();
+            assert_eq!(far.rows(&query).await, [sum]);
+            assert_eq!(stores[1].requests() - before, requests, "{condition}");
+            far.ok("rollback").await;
+        }
+        stores[0].finish_upgrade();
+    }
+    far.ok("begin; update t set n = 0 where id = 15; delete from t where id = 16").await;
+    assert_eq!(far.rows("select id, n from t where kind = 5 order by id").await, ["15|0", "17|34"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_cluster_is_shown_and_leaders_are_moved() {
     let cluster = Cluster::new();
     let (mut a, mut b) = cluster.two().await;

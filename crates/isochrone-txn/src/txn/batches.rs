@@ -3,6 +3,7 @@
 //! | the caller | the batch | its request |
 //! |---|---|---|
 //! | announces keys and ranges | a list | one `look_up` for each shard |
+//! | announces entries of an index, and their table | a second list | the same, if the shard is at another node |
 //! | reads many keys in order, as loads and bulk writes do | a window | a `scan` from the present key |
 //! | has read a long page | the next page | a `scan`, on another thread or node |
 //!
@@ -12,9 +13,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{StreamExt, iter};
-use isochrone_base::{KeyRange, version};
+use isochrone_base::{Key, KeyRange, version};
 use isochrone_kv::buffer::covered;
-use isochrone_kv::{self as kv, BatchRead, ScanOptions};
+use isochrone_kv::{self as kv, BatchRead, Lock, ScanOptions};
 use isochrone_shard::api::{Answers, Lookups, Page, ReadAs, Seen, ShardClient};
 
 use super::cache::{Cache, Index, LOOKUP_ROWS_MAX, List, NextPage, Window, is_lookup};
@@ -42,6 +43,8 @@ const LONG_PAGE_ROWS_MIN: usize = 1_024;
 #[derive(Default)]
 pub(super) struct Batches {
     pub cache: Cache,
+    /// One key or range of an index has been announced with its table: the two prefixes, for the next read.
+    next_entry: Option<(Index, Key)>,
     misses: usize,
     backoffs: BTreeMap<Index, Backoff>,
 }
@@ -56,8 +59,14 @@ struct Backoff {
 impl Batches {
     /// The row, if a batch that was or is now read has it.
     pub async fn get(&mut self, cx: &Context, who: ReadAs, key: &[u8]) -> Option<Option<Seen>> {
+        let table = self.table_of_entry(cx, key);
         if let known @ Some(_) = self.cache.get(who, key) {
             return known;
+        }
+        if let Some(table) = table {
+            let batch = BatchRead { table: Some(&table), ..BatchRead::keys(vec![key.to_vec()], Lock::None) };
+            Box::pin(self.read_list(cx, who, batch)).await;
+            return self.cache.get(who, key);
         }
         let rows = self.plan_window(cx, key)?;
         self.read_window(cx, who, key, rows).await?.get(key)
@@ -71,39 +80,81 @@ impl Batches {
         range: &KeyRange,
         options: ScanOptions,
     ) -> Option<Page> {
+        let table = self.table_of_entry(cx, &range.start);
         match self.cache.scan(who, range, options).await {
-            None if is_lookup(options) => {}
+            None if is_lookup(options) || table.is_some() => {}
             known => return known,
+        }
+        if let Some(table) = table {
+            let entries = BatchRead::unlocked(&[], std::slice::from_ref(range), options);
+            Box::pin(self.read_list(cx, who, BatchRead { table: Some(&table), ..entries })).await;
+            return self.cache.scan(who, range, options).await;
         }
         let rows = self.plan_window(cx, &range.start)?.max(LOOKUP_ROWS_MAX);
         self.read_window(cx, who, &range.start, rows).await?.scan(range, options)
     }
 
+    /// If this is one entry or range of an index whose rows follow, leaves it to its own read, which may be the
+    /// snapshot's first.
+    pub fn defers(&mut self, batch: &BatchRead<'_>) -> bool {
+        let (Some(table), ([key], []) | ([], [KeyRange { start: key, .. }])) =
+            (batch.table, (&*batch.keys, batch.ranges))
+        else {
+            return false;
+        };
+        self.next_entry = key.first_chunk().map(|index| (*index, table.to_vec()));
+        true
+    }
+
+    /// The table whose rows should come with the entries that are read now.
+    fn table_of_entry(&mut self, cx: &Context, key: &[u8]) -> Option<Key> {
+        let (index, table) = self.next_entry.take()?;
+        (key.starts_with(&index) && cx.has(version::INDEX_LOOKUPS) && cx.coordinator.client.is_remote(key))
+            .then_some(table)
+    }
+
     /// Asks each shard once for its keys and ranges, without locks.
     pub async fn read_list(&mut self, cx: &Context, who: ReadAs, batch: BatchRead<'_>) {
-        let BatchRead { keys, ranges, options, .. } = batch;
+        let BatchRead { keys, ranges, options, table, .. } = batch;
         let (client, memory) = (&*cx.coordinator.client, cx.new_account());
         let kept_bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / SHARE_DIVISOR);
+        let followed = self.cache.followed_rows(who);
+        let is_missing = |key: &&Key| followed.is_none_or(|list| list.place(key).is_none());
         let all = Lookups {
-            keys: keys.iter().take(Lookups::COUNT_MAX).cloned().collect(),
+            keys: keys.iter().take(Lookups::COUNT_MAX).filter(is_missing).cloned().collect(),
             ranges: ranges.iter().filter(|r| !r.is_empty()).take(Lookups::COUNT_MAX).cloned().collect(),
             options: ScanOptions { rows_max: options.rows_max.max(1), ..options },
             bytes_max: LIST_BYTES_MAX.min(kept_bytes_max / 2),
+            table: table.filter(|_| cx.has(version::INDEX_LOOKUPS)).map(<[u8]>::to_vec),
         };
         let (reads_left, options) = (all.keys.len() + all.ranges.len(), all.options);
         if reads_left == 0 || !cx.has(version::BATCHED_LOOKUPS) {
             return;
         }
         let (index, rows, pages) = (all.key().first_chunk().copied(), Vec::new(), Vec::new());
-        let mut list = List { options, index, rows, pages, reads_left, memory };
+        let mut list = List { options, index, rows, pages, reads_left, follows_entries: false, memory };
+        let mut followed = Vec::new();
         let ask = |lookups| async move { (client.look_up(who, &lookups).await.unwrap_or_default(), lookups) };
         let requests = Vec::from_iter(by_shard(client, all).into_iter().map(ask));
-        let mut answers = iter(requests).buffered(REQUESTS_MAX);
-        while let Some((Answers { rows, pages }, Lookups { keys, ranges, .. })) = answers.next().await {
+        let mut replies = iter(requests).buffered(REQUESTS_MAX);
+        while let Some((mut answers, lookups)) = replies.next().await {
+            let rows = answers.rows.split_off(lookups.keys.len().min(answers.rows.len()));
+            followed
+                .extend(rows.into_iter().zip(lookups.row_keys(&answers)).filter(|(row, _)| row.is_some()));
+            let (Answers { rows, pages }, Lookups { keys, ranges, .. }) = (answers, lookups);
             list.rows.extend(keys.into_iter().zip(rows.into_iter().chain(std::iter::repeat(None))));
             list.pages.extend(ranges.into_iter().zip(pages.into_iter().chain(std::iter::repeat(None))));
         }
         self.cache.keep_list(who, list, kept_bytes_max);
+        if !followed.is_empty() {
+            let mut rows = Vec::from_iter(followed.into_iter().map(|(row, key)| (key, row)));
+            let (index, reads_left, memory) =
+                (rows[0].0.first_chunk().copied(), rows.len(), cx.new_account());
+            rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+            let list =
+                List { options, index, rows, pages: Vec::new(), reads_left, follows_entries: true, memory };
+            self.cache.keep_list(who, list, kept_bytes_max);
+        }
     }
 
     /// The cache lacks this key: how many rows to read from it on, if that is worth it. Where windows go
@@ -167,7 +218,7 @@ impl Batches {
 
 /// Divides lookups and their bytes among the shards, in ascending order and without duplicates.
 fn by_shard(client: &dyn ShardClient, all: Lookups) -> Vec<Lookups> {
-    let Lookups { mut keys, mut ranges, options, bytes_max } = all;
+    let Lookups { mut keys, mut ranges, options, bytes_max, table } = all;
     keys.sort_unstable();
     keys.dedup();
     ranges.sort_unstable();
@@ -179,7 +230,8 @@ fn by_shard(client: &dyn ShardClient, all: Lookups) -> Vec<Lookups> {
         let keys = Vec::from_iter(keys.extract_if(from.., |key| shard.contains(key)));
         let from = ranges.partition_point(|range| *range.start < *shard.start());
         let ranges = Vec::from_iter(ranges.extract_if(from.., |range| shard.contains(&range.start)));
-        parts.push(Lookups { bytes_max: bytes_each * (keys.len() + ranges.len()), keys, ranges, options });
+        let bytes_max = bytes_each * (keys.len() + ranges.len());
+        parts.push(Lookups { keys, ranges, options, bytes_max, table: table.clone() });
     }
     parts.reverse();
     parts

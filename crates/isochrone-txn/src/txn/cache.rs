@@ -49,6 +49,8 @@ pub(super) struct List {
     pub rows: Vec<(Key, Option<Option<Seen>>)>,
     pub pages: Vec<(KeyRange, Option<Page>)>,
     pub reads_left: usize,
+    /// Its rows have come with entries of an index, before they were announced.
+    pub follows_entries: bool,
     pub memory: Account,
 }
 
@@ -122,6 +124,14 @@ impl Cache {
         None
     }
 
+    /// The rows that have come with the last batch of entries.
+    pub fn followed_rows(&self, who: ReadAs) -> Option<&List> {
+        match self.0.last()? {
+            (reader, Batch::List(list)) if *reader == who && list.follows_entries => Some(list),
+            _ => None,
+        }
+    }
+
     /// Keeps a list if its account can pay for it. All lists together take at most `bytes_max`.
     pub fn keep_list(&mut self, who: ReadAs, mut list: List, bytes_max: usize) {
         let bytes = list.compact();
@@ -168,8 +178,12 @@ impl Cache {
 }
 
 impl List {
+    pub fn place(&self, key: &[u8]) -> Option<usize> {
+        self.rows.binary_search_by(|row| row.0[..].cmp(key)).ok()
+    }
+
     fn get(&mut self, key: &[u8]) -> Option<Option<Option<Seen>>> {
-        let at = self.rows.binary_search_by(|row| row.0[..].cmp(key)).ok()?;
+        let at = self.place(key)?;
         self.reads_left -= 1;
         Some(self.rows[at].1.clone())
     }

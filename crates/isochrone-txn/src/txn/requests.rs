@@ -203,7 +203,7 @@ impl KvTxn for Txn {
     fn announce<'a>(&'a mut self, batch: BatchRead<'a>) -> BoxFuture<'a, ()> {
         if let Some(mode) = mode_of(&self.cx, batch.lock) {
             self.locks.announce(batch.keys, mode);
-        } else if self.failure.check().is_ok() && self.snapshot.is_settled() {
+        } else if !self.batches.defers(&batch) && self.failure.check().is_ok() && self.snapshot.is_settled() {
             let who = self.at_snapshot();
             return Box::pin(self.batches.read_list(&self.cx, who, batch));
         }
