@@ -14,7 +14,7 @@ them and an index, within one tenant. In the unaligned one each table has anothe
 can keep it together. A ratio is to the next smaller cluster, and the busiest node's processor time is a
 multiple of the mean.
 
-On split tables, each workload first runs until placement has rested for 20 s, or for --warm-up seconds.
+Each workload first runs until placement has rested for 20 s, or for --warm-up seconds.
 
 The part hot writes within tenants on the largest capped cluster. First all tenants are equally busy, then the
 first quarter has four fifths of the transactions, and then the last quarter. Each of these phases lasts for
@@ -82,7 +82,7 @@ def against_postgres(layout: str, options: argparse.Namespace) -> None:
     headline.print_heading(headline.COLUMNS)
     with contextlib.ExitStack() as stack:
         benchmark = headline.start(stack, options, 3)
-        benchmark.warm_up_runs = 0 if layout == "one-shard" else options.warm_up // options.seconds
+        benchmark.warm_up_runs = options.warm_up // options.seconds
         for system in benchmark.systems[1:]:
             system.is_split_by_hand = layout == "split-at"
             if layout == "by-size":
@@ -182,7 +182,7 @@ def main() -> None:
     parser = headline.argument_parser(__doc__, parts)
     parser.add_argument("--sizes", type=int, nargs="+", default=[1, 3, 9], help="of the capped clusters")
     parser.add_argument("--share", type=float, default=0.15, help="of a core, for each capped node")
-    parser.add_argument("--warm-up", type=int, default=120, help="most seconds before a workload on split tables")
+    parser.add_argument("--warm-up", type=int, default=120, help="most seconds before a workload")
     parser.add_argument("--cgroup", type=Path, help="the parent of the nodes' cgroups; by default, this one")
     options = parser.parse_args()
     if unknown := set(options.parts) - set(parts):
