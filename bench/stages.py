@@ -11,7 +11,7 @@ import argparse, collections, re, subprocess, sys, tempfile
 from budget import STAGES
 
 # A short run on one node has neither of these.
-FURTHER = {"flush and compact": r"isochrone_storage::lsm::worker", "network between nodes": r"isochrone_net::(link|stream)"}
+FURTHER = {"flush and compact": r"isochrone_lsm::tree::steps", "network between nodes": r"isochrone_net::(link|stream)"}
 
 
 def main():

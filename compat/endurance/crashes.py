@@ -8,7 +8,7 @@ replicas keep moving, so that they ingest snapshots. A fault strikes one node, t
 each. Half of the faults wait until a victim creates a file of its engine, and some strike again during the
 restart. A power cut shuts ext4 down without a flush of its journal, which loses all that was not synced.
 
-Nodes seldom live long enough in that part to remove dead tables. So further power cuts wait for that collector.
+Nodes seldom live long enough in that part to free the space of deleted rows. So further power cuts wait for that.
 
 The seed fixes the random choices, but not the timing. Needs root, e2fsprogs, iproute2, confluent-kafka and psycopg.
 """
@@ -33,8 +33,8 @@ NODES = (1, 2, 3, 4)
 # Faults between two moves of the replicas, and between two checks of all data.
 MOVE_ROUNDS, CHECK_ROUNDS = 5, 50
 ENGINE_WORK = ("flushes_total", "compactions_total", "ingested_bytes_total")
-# The collector's thread reads to sample tables and to move their rows. It writes only the manifest of a removal.
-COLLECTOR_WORK = (("reads tables", "rchar", 1 << 20), ("removes a table", "wchar", 1))
+# What the first thread of compactions is to be struck at.
+COLLECTOR_WORK = (("reads tables", "rchar", 1 << 20), ("writes tables", "wchar", 1 << 20))
 COLLECTED_ROWS, FILLS_MAX = 20_000, 5
 # The nodes that have replicas while the collectors are struck.
 HOLDERS = NODES[:3]
@@ -115,13 +115,13 @@ class Faults:
 
 
 def await_collector(machines: Machines, counter: str, least_bytes: int) -> list[int]:
-    """The nodes whose collector of tables is first to read or write so much in a second. It waits a minute."""
+    """The nodes whose compaction is first to read or write so much in a second. It waits a minute."""
     files = {}
     for node, process in machines.nodes.items():
         for thread in Path(f"/proc/{process.pid}/task").iterdir():
             # Other threads come and go.
             with contextlib.suppress(OSError):
-                if (thread / "comm").read_text() == "storage-tables\n":
+                if (thread / "comm").read_text() == "compact-0\n":
                     files[node] = thread / "io"
 
     def count(node: int) -> int:

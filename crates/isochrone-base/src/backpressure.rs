@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// How long a leader delays a bulk write. It is well below the time in which a commit expects its answer.
-pub const DELAY: Duration = Duration::from_secs(2);
+/// The longest delay of a bulk write. It is well below the time in which a commit expects its answer.
+pub const DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// What storage asks of bulk writes. The room that they leave serves small writes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -11,18 +11,18 @@ pub enum Backpressure {
     /// Compaction keeps up.
     #[default]
     None,
-    /// Each waits for a bounded time, so that its writer slows down and does not fail.
-    Delay,
+    /// Each waits for so long, so that its writer slows down and does not fail.
+    Delay(Duration),
     /// They wait until compaction has made room.
     Stop,
 }
 
 impl Backpressure {
-    /// Does a bulk write have to wait? `is_due`: it has waited for its delay.
-    pub fn holds_back(self, is_due: bool) -> bool {
+    /// Does a bulk write have to wait that has waited for so long?
+    pub fn holds_back(self, waited: Duration) -> bool {
         match self {
             Backpressure::None => false,
-            Backpressure::Delay => !is_due || crate::bank::has("delay-has-no-end"),
+            Backpressure::Delay(delay) => waited < delay || crate::bank::has("delay-has-no-end"),
             Backpressure::Stop => true,
         }
     }

@@ -13,7 +13,7 @@ mod votes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, INIT_TERM, LogIndex, NodeId, ShardId, Term, backpressure, bank};
+use isochrone_base::{Bytes, INIT_TERM, LogIndex, NodeId, ShardId, Term, bank};
 use isochrone_env::Random;
 use raft::eraftpb::{Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID, RawNode, StateRole};
@@ -541,7 +541,7 @@ impl Replica {
     /// Proposes the large entries whose turn it is. Returns whether others have to wait for compaction (TH10).
     pub(crate) fn propose_paced(&mut self, env: &Env) -> bool {
         while let Some(waited) = self.pace.longest_wait(env.now) {
-            if env.shared.machine.backpressure(self.shard).holds_back(waited >= backpressure::DELAY) {
+            if env.shared.machine.backpressure(self.shard).holds_back(waited) {
                 return true;
             }
             let Some((payload, waiting)) = self.pace.next() else { break };

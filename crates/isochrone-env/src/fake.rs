@@ -67,6 +67,8 @@ impl Inode {
 struct State {
     inodes: BTreeMap<u64, Inode>,
     next_inode: u64,
+    /// How many handles each open inode has.
+    handles: BTreeMap<u64, usize>,
     /// Names a running program sees.
     names: BTreeMap<PathBuf, u64>,
     /// Names that survive a power cut.
@@ -156,16 +158,18 @@ impl MemDisk {
         s.names = s.durable_names.clone();
         s.dead = false;
         s.heal();
+        s.free_inodes();
     }
 
     /// A disk that holds the same; what happens to either is not seen by the other.
     pub fn fork(&self) -> MemDisk {
-        MemDisk(Arc::new(Mutex::new(self.lock().clone())))
+        MemDisk(Arc::new(Mutex::new(State { handles: BTreeMap::new(), ..self.lock().clone() })))
     }
 
     /// Holds what another disk holds, as after a restore.
     pub fn restore(&self, from: &MemDisk) {
-        *self.lock() = from.lock().clone();
+        let (copy, mut s) = (from.lock().clone(), self.lock());
+        *s = State { handles: std::mem::take(&mut s.handles), ..copy };
     }
 
     /// The files that survive a power cut, and their sizes in bytes.
@@ -237,6 +241,13 @@ enum Operation {
 }
 
 impl State {
+    /// Frees the files that have no name and no handle.
+    fn free_inodes(&mut self) {
+        let named = self.names.values().chain(self.durable_names.values());
+        let used = std::collections::BTreeSet::from_iter(named.chain(self.handles.keys()));
+        self.inodes.retain(|inode, _| used.contains(inode));
+    }
+
     fn heal(&mut self) {
         self.faults.clear();
         self.full = false;
@@ -287,6 +298,15 @@ struct MemFile {
 impl MemFile {
     fn with<T>(&self, f: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         f(&mut self.disk.lock())
+    }
+}
+
+impl Drop for MemFile {
+    fn drop(&mut self) {
+        let Ok(mut s) = self.disk.0.lock() else { return };
+        if let Some(others @ 1..) = s.handles.remove(&self.inode).map(|handles| handles - 1) {
+            s.handles.insert(self.inode, others);
+        }
     }
 }
 
@@ -384,6 +404,7 @@ impl Disk for MemDisk {
             }
             (None, _) => return Err(io::ErrorKind::NotFound.into()),
         };
+        *s.handles.entry(inode).or_default() += 1;
         Ok(Arc::new(MemFile { disk: self.clone(), inode, writable: mode != OpenMode::Read }))
     }
 
@@ -424,6 +445,7 @@ impl Disk for MemDisk {
         for (p, inode) in s.names.iter().filter(|(p, _)| p.parent() == Some(dir)) {
             s.durable_names.insert(p.clone(), *inode);
         }
+        s.free_inodes();
         Ok(())
     }
 

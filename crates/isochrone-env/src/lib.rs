@@ -34,6 +34,11 @@ pub use random::SplitMix64;
 pub trait DiskFile: Send + Sync {
     /// Fills `buf` from `offset`; `UnexpectedEof` when the file ends before.
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()>;
+    /// Reads as many of these bytes as the page cache has, without waiting for the disk, and returns their number.
+    /// An error is left to the read that follows.
+    fn read_cached_at(&self, _buf: &mut [u8], _offset: u64) -> usize {
+        0
+    }
     /// Writes all of `buf` at `offset`. Durable only after [`DiskFile::sync_data`].
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
     /// Writes zeros from `from` up to `to`, where small writes and syncs are to follow.
@@ -51,6 +56,8 @@ pub trait DiskFile: Send + Sync {
     fn try_lock(&self) -> io::Result<()> {
         Ok(())
     }
+    /// Gives the lock back now, even if a child process still shares the descriptor.
+    fn unlock(&self) {}
     /// Is the file empty?
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

@@ -55,6 +55,15 @@ impl DiskFile for OsFile {
     fn try_lock(&self) -> io::Result<()> {
         Ok(self.0.try_lock()?)
     }
+    fn unlock(&self) {
+        let _closing_unlocks_it_too = self.0.unlock();
+    }
+    /// Only Linux can tell whether a read would block.
+    #[cfg(target_os = "linux")]
+    fn read_cached_at(&self, buf: &mut [u8], offset: u64) -> usize {
+        use rustix::io::{IoSliceMut, ReadWriteFlags, preadv2};
+        preadv2(&self.0, &mut [IoSliceMut::new(buf)], offset, ReadWriteFlags::NOWAIT).unwrap_or(0)
+    }
     fn read_exact_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
         self.0.read_exact_at(buf, offset)
     }

@@ -30,6 +30,7 @@ pub fn all() -> impl Iterator<Item = &'static Bug> {
         isochrone_placement::bugs::BUGS,
         isochrone_clock::bugs::BUGS,
         isochrone_wal::bugs::BUGS,
+        isochrone_lsm::bugs::BUGS,
         isochrone_storage::bugs::BUGS,
         isochrone_consensus::bugs::BUGS,
         isochrone_kv::bugs::BUGS,

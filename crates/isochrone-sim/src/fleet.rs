@@ -176,14 +176,12 @@ impl Fleet {
             Err(_) if machine.disk.is_dead() => {
                 let _of_a_dying_node = panics::take();
                 machine.disk.crash(&self.power);
-                machine.engine.crash();
                 Ok(())
             }
             // The disk failed before the node was up; somebody tries again.
             Err(_) if self.has_failed(node) => {
                 let _of_a_failed_start = panics::take();
                 let machine = &self.world.machines[&node];
-                machine.engine.crash();
                 machine.disk.heal();
                 let again = self.failed.remove(&node).unwrap_or(self.now);
                 self.places.insert(node, Place::Down(Some(again)));
@@ -416,7 +414,6 @@ impl Fleet {
             // First: what its tasks still say when they are dropped is heard by nobody.
             self.world.net.leave(node);
             *place = Place::Down(Some(self.now + down));
-            machine.engine.crash();
         }
         if self.failed.remove(&node).is_some() {
             machine.disk.heal();

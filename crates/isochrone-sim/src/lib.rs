@@ -4,9 +4,9 @@
 //! The nodes are those that ship ([`isochrone_node::Node`]): shards, coordinator, routing, consensus core,
 //! log and SQL sessions are the same code, run as tasks of one thread. Each life of a node has a tokio
 //! runtime and a virtual time of its own (`time`); dropping it is the kill. The world runs the nodes one
-//! after the other, a step of [`STEP`] each, and delivers in between what they sent (`net`). The disk under a
-//! log is [`isochrone_env::fake::MemDisk`], which loses unsynced writes in a power cut; rows live in
-//! [`isochrone_storage::MemEngine`], which falls back to its last flush.
+//! after the other, a step of [`STEP`] each, and delivers in between what they sent (`net`). A node's log and
+//! storage engine lie on an [`isochrone_env::fake::MemDisk`], which loses unsynced writes in a power cut. The
+//! engine has tiny tables, so that a run of seconds flushes and compacts.
 //!
 //! A run has four phases. *Set-up*: tables are made. *Chaos*: load and faults, with the checks below all the
 //! time. *Core*: no new load; a majority is healed and the others stay down; everything that was begun must
@@ -70,6 +70,7 @@ mod fleet;
 mod lasting;
 mod life;
 mod loops;
+mod machine;
 mod nemesis;
 mod net;
 mod operator;

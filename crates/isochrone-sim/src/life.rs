@@ -119,13 +119,16 @@ impl Life {
         let recovering = has_flag(Flag::VoteRecovery)?;
         let log_was_truncated = several && (log_was_truncated || recovering);
 
+        let engine = machine
+            .open_engine()
+            .map_err(|e| Found::new("SIM4", format!("the rows of node {id} do not open: {e}")))?;
         let (wiring, handle) = Wiring::new(world, id, life);
         let mailbox = Arc::new(Mailbox::default());
         let port = Arc::new(Port { world: world.clone(), node: id, mailbox: mailbox.clone() });
         let Assembled { node, groups, recoverer } = Node::assemble(NodeParts {
             env: env.clone(),
             identity: Identity { cluster: CLUSTER, node: id, voters: world.founders() },
-            engine: Arc::new(machine.engine.clone()),
+            engine: engine.clone(),
             log: log.reader(),
             log_was_truncated,
             trust_cut_log: false,
@@ -149,7 +152,7 @@ impl Life {
         // The node may have found that its log is behind its rows.
         let log_was_truncated = several && has_flag(Flag::VoteRecovery)?;
         let new_replicas_recover_votes = log_was_truncated || has_flag(Flag::Amnesic)?;
-        wiring.run(world, &node, groups, log);
+        wiring.run(world, &node, groups, log, engine);
         task::spawn(receive(world.clone(), id, mailbox.clone(), node.cluster.clone()));
         let state = Arc::new(State { whole: AtomicBool::new(!log_was_truncated), ..State::default() });
         for task in [

@@ -1,5 +1,5 @@
-//! A node's Raft loops, apply jobs and log writer, as tasks. In a real node they are the threads of
-//! `isochrone_consensus::shell` and `isochrone_wal::writer`.
+//! A node's Raft loops, apply jobs, log writer, flushes and compactions, as tasks. In a real node they are the
+//! threads of `isochrone_consensus::shell`, `isochrone_wal::writer` and `isochrone_lsm::Lsm`.
 //!
 //! The seed draws the number of loops for each life, and delays each job before it runs and before it is
 //! reported. A script can hold a shard's jobs, or a node's disk, for as long as it likes.
@@ -8,14 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use isochrone_base::backpressure::DELAY_MAX;
 use isochrone_base::sync::lock;
 use isochrone_base::{Backpressure, NodeId, ShardId, bank, task};
 use isochrone_consensus::shell::Transport;
 use isochrone_consensus::wal_log::to_wal_batch;
 use isochrone_consensus::{Event, Handle, Inbox, Job, Output, Store};
 use isochrone_env::SplitMix64;
+use isochrone_lsm::{TICK, Tree};
 use isochrone_node::Node;
 use isochrone_node::cluster::snapshots::ToPeers;
+use isochrone_storage::LsmEngine;
 use isochrone_wal::{Batch, Log};
 use tokio::sync::Notify;
 
@@ -31,7 +34,9 @@ const SLOW_DISK_US: u64 = 50_000;
 const DISK_US: u64 = 1_000;
 /// How far compaction on a slow disk is behind, and for how many milliseconds at most.
 const COMPACTION_PHASES: [(Backpressure, u64); 3] =
-    [(Backpressure::None, 5_000), (Backpressure::Delay, 3_000), (Backpressure::Stop, 500)];
+    [(Backpressure::None, 5_000), (Backpressure::Delay(DELAY_MAX), 3_000), (Backpressure::Stop, 500)];
+/// How often the engine is asked for work while it has none.
+const ENGINE_POLL: Duration = Duration::from_millis(20);
 /// One of so many jobs waits for the disk.
 const SLOW_JOB_EVERY: u64 = 8;
 
@@ -97,6 +102,7 @@ impl Writer {
 struct Shared {
     world: Arc<World>,
     node: Arc<Node>,
+    engine: Arc<LsmEngine>,
     to_peers: ToPeers,
     writer: Mutex<Writer>,
     submitted: Notify,
@@ -120,18 +126,26 @@ impl Wiring {
     }
 
     /// Starts the tasks, in the runtime that was entered.
-    pub(crate) fn run(self, world: &Arc<World>, node: &Arc<Node>, stores: Vec<Store>, log: Log) {
+    pub(crate) fn run(
+        self,
+        world: &Arc<World>,
+        node: &Arc<Node>,
+        stores: Vec<Store>,
+        log: Log,
+        engine: Arc<LsmEngine>,
+    ) {
         let to_peers = ToPeers::new(&node.cluster);
         let writer = Mutex::new(Writer { log, unwritten: Vec::new(), unreported: Vec::new() });
         let shared = Arc::new(Shared {
             world: world.clone(),
             node: node.clone(),
+            engine,
             to_peers,
             writer,
             submitted: Notify::new(),
             draw: self.draw,
         });
-        // A flush takes no time here, so it cannot wait for the log (C1). It hurries the log instead.
+        // A step of a flush takes no time here, so it cannot wait for the log (C1). It hurries the log instead.
         let of_flushes = Arc::downgrade(&shared);
         node.engine.set_log_barrier(Box::new(move || {
             let shared = of_flushes.upgrade().ok_or(isochrone_storage::Error::Closed)?;
@@ -140,8 +154,11 @@ impl Wiring {
             synced.map_err(|e| isochrone_storage::Error::io("wait for the log", std::io::Error::other(e)))
         }));
         task::spawn(shared.clone().write_log());
+        task::spawn(shared.clone().step_engine(Tree::step_flush));
+        task::spawn(shared.clone().step_engine(Tree::step_compaction));
+        task::spawn(shared.clone().tick_engine());
         if shared.has_slow_disk() {
-            task::spawn(shared.clone().compact());
+            task::spawn(shared.clone().pretend_backpressure());
         }
         for (store, (inbox, notify)) in stores.into_iter().zip(self.loops) {
             task::spawn(shared.clone().raft_loop(store, inbox, notify));
@@ -219,11 +236,35 @@ impl Shared {
         }
     }
 
-    /// Compaction falls behind and catches up again, over and over (TH10).
-    async fn compact(self: Arc<Self>) {
+    async fn step_engine(self: Arc<Self>, step: fn(&Tree) -> bool) {
+        loop {
+            match step(self.engine.tree()) {
+                true if self.draw.below(SLOW_JOB_EVERY) == 0 => sleep(STEP).await,
+                true => self.delay_job().await,
+                false => sleep(ENGINE_POLL).await,
+            }
+        }
+    }
+
+    /// It also checks that the engine finds no damage, and fails only with its disk.
+    async fn tick_engine(self: Arc<Self>) {
+        let disk = &self.world.machines[&self.node.id].disk;
+        loop {
+            sleep(TICK).await;
+            self.engine.tree().tick();
+            let stats = self.engine.tree().stats();
+            let trouble = stats.damage.or(stats.poisoned).filter(|_| disk.failed().is_none());
+            assert!(trouble.is_none(), "the storage engine fails on a sound disk: {trouble:?}");
+            self.world
+                .note("engine", &[self.node.id.0.into(), stats.flushes, stats.compactions, stats.levels]);
+        }
+    }
+
+    /// Compaction seems to fall behind and to catch up again, over and over (TH10).
+    async fn pretend_backpressure(self: Arc<Self>) {
         let draw = SplitMix64::split(self.world.options.seed, &format!("compaction {}", self.node.id));
         for (backpressure, longest_ms) in COMPACTION_PHASES.into_iter().cycle() {
-            self.world.machines[&self.node.id].engine.set_backpressure(backpressure);
+            self.engine.tree().pretend_backpressure(backpressure);
             sleep(Duration::from_millis(1 + draw.below(longest_ms))).await;
         }
     }

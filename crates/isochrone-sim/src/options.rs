@@ -378,6 +378,8 @@ impl Level {
 /// The product's constants, as this run has them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tuning {
+    /// Size of a table of the storage engine. A memtable holds four.
+    pub table_bytes: u64,
     /// Size of a log segment.
     pub segment_bytes: u64,
     /// Most bytes of one batch of the log.
@@ -412,8 +414,9 @@ pub struct Tuning {
 }
 
 impl Tuning {
-    /// As shipped, but for smaller segments: a run writes little.
+    /// As shipped, but for smaller segments and tables: a run writes little.
     pub const USUAL: Tuning = Tuning {
+        table_bytes: 64 << 10,
         segment_bytes: 1 << 20,
         batch_bytes_max: 4 << 20,
         batches_in_flight_max: 8,
@@ -449,6 +452,7 @@ impl Tuning {
             backlog_bytes_max: pick(&[4 << 10, 64 << 20]) as usize,
             job_delay_ms_max: pick(&[2, 20, 200]),
             leases_at_once: pick(&[0, 1, 1]) == 1,
+            table_bytes: pick(&[8 << 10, 16 << 10, 64 << 10]),
         }
     }
 

@@ -25,6 +25,7 @@ pub mod concurrency;
 pub mod controllers;
 pub mod deadlocks;
 pub mod edits;
+pub mod engine;
 pub mod entries;
 pub mod exclusion;
 mod filter;

@@ -6,15 +6,14 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use isochrone_base::NodeId;
 use isochrone_base::hash::Fnv64;
 use isochrone_base::version::{NEWEST, OLDEST, Speaks};
-use isochrone_base::{ClusterVersion, NodeId};
 use isochrone_env::SplitMix64;
-use isochrone_env::fake::MemDisk;
 use isochrone_net::Hello;
-use isochrone_storage::{Engine, MemEngine};
 
 use crate::loops::Holds;
+use crate::machine::Machine;
 use crate::net::SimNet;
 use crate::progress::Progress;
 use crate::skew::Skew;
@@ -64,14 +63,6 @@ pub(crate) enum Phase {
 
 /// Nodes that may lose their disks in one run; each needs another one to take its place.
 const WIPES_MAX: u32 = 4;
-
-/// What outlives a crash of a node: its disk, its engine's flushed image, and its clock's faults as long as
-/// the disk is not put into another machine.
-pub(crate) struct Machine {
-    pub(crate) disk: MemDisk,
-    pub(crate) engine: MemEngine,
-    pub(crate) skew: Skew,
-}
 
 /// Who is there, and where.
 struct Roster {
@@ -126,8 +117,7 @@ impl World {
             let skew = Skew::new(&SplitMix64::split(options.seed, &format!("clock {n}")), options.nodes > 1);
             // Who comes later has the new release.
             let newest = if options.rate(Fault::Upgrade) > 0 && n <= options.nodes { old } else { NEWEST };
-            let engine = MemEngine::of_version(ClusterVersion::new(OLDEST, newest));
-            (NodeId(n), Machine { disk: MemDisk::new(), engine, skew })
+            (NodeId(n), Machine::new(skew, &options.tuning, newest))
         };
         let there = options.nodes + options.spares();
         let all = there + if options.rate(Fault::Wipe) > 0 { WIPES_MAX } else { 0 };
@@ -210,7 +200,7 @@ impl World {
 
     /// The versions that a node's release speaks.
     pub(crate) fn speaks(&self, node: NodeId) -> Speaks {
-        Speaks { oldest: OLDEST, newest: self.machines[&node].engine.version().newest() }
+        Speaks { oldest: OLDEST, newest: self.machines[&node].version().newest() }
     }
 
     /// What a node says of itself.

@@ -1,33 +1,14 @@
 //! A set of writes that become visible, and durable, together.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Deref, DerefMut};
 
-use isochrone_base::{Bytes, Key, KeyRange};
+use isochrone_base::TxnId;
+use isochrone_lsm::Batch;
 
-use crate::sorted_run::SortedRun;
-
-/// What the keys begin with that an engine keeps for itself.
-pub(crate) const RESERVED_PREFIX: &[u8] = b"\0range";
-/// The first byte of the keys of unversioned rows. The engine on disk keeps some of their values apart.
-pub(crate) const UNVERSIONED_SPACE: u8 = b'u';
-
-pub(crate) fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
-    let end = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end[..]) };
-    (Bound::Included(&range.start[..]), end)
-}
-
-/// Puts and deletes of physical keys; the last write to a key wins.
-///
-/// Kept in key order: the engines insert faster that way, and [`crate::mvcc::put_version`] can look up what an
-/// earlier write of the same batch left.
+/// A [`Batch`] of physical keys, and how [`crate::mvcc`] writes versions into it.
 #[derive(Clone, Debug, Default)]
 pub struct WriteBatch {
-    /// These three count in their order: a later write of a key wins. No range or run is empty.
-    ranges: Vec<KeyRange>,
-    runs: Vec<SortedRun>,
-    ops: BTreeMap<Key, Option<Bytes>>,
-    bytes: usize,
+    pub(crate) rows: Batch,
     keeps_whole: bool,
     pub(crate) writer: u64,
 }
@@ -44,7 +25,7 @@ impl WriteBatch {
     }
 
     /// From here on versions name this transaction as their writer, by the first half of its id.
-    pub fn set_writer(&mut self, txn: isochrone_base::TxnId) {
+    pub fn set_writer(&mut self, txn: TxnId) {
         self.writer = (txn.0 >> 64) as u64;
     }
 
@@ -53,138 +34,24 @@ impl WriteBatch {
         bytes > crate::mvcc::PART_BYTES && !self.keeps_whole
     }
 
-    /// Sets a key.
-    pub fn put(&mut self, key: impl Into<Key>, value: impl Into<Bytes>) {
-        self.push(key.into(), Some(value.into()));
-    }
-
-    /// Removes a key; nothing happens if it is not there.
-    pub fn delete(&mut self, key: impl Into<Key>) {
-        self.push(key.into(), None);
-    }
-
-    /// Removes all keys of a range. On disk that needs format [`isochrone_base::version::RANGE_DELETIONS`].
-    pub fn delete_range(&mut self, range: KeyRange) {
-        if !range.is_empty() {
-            self.dissolve_runs();
-            self.ops.retain(|key, _| !range.contains(key));
-            self.bytes += range.start.len() + range.end.len();
-            self.ranges.push(range);
-        }
-    }
-
-    pub(crate) fn deleted_ranges(&self) -> &[KeyRange] {
-        &self.ranges
-    }
-
-    pub(crate) fn take_ranges(&mut self) -> Vec<KeyRange> {
-        std::mem::take(&mut self.ranges)
-    }
-
-    /// Does it set a key of this range, which is not empty?
-    pub(crate) fn puts_in(&self, range: &KeyRange) -> bool {
-        self.ops.range::<[u8], _>(bounds(range)).any(|(_, value)| value.is_some())
-            || self.runs.iter().any(|run| run.has_key_in(range))
-    }
-
-    /// Does it write or delete a key of this range, which is not empty?
-    pub(crate) fn touches(&self, range: &KeyRange) -> bool {
-        self.ops.range::<[u8], _>(bounds(range)).next().is_some()
-            || self.runs.iter().any(|run| run.has_key_in(range))
-            || self.ranges.iter().any(|deleted| deleted.overlaps(range))
-    }
-
-    /// Sets all keys of a run, none of which is empty or reserved.
-    pub(crate) fn put_run(&mut self, run: SortedRun) {
-        let Some(last) = run.len().checked_sub(1) else { return };
-        let span = (Bound::Included(run.row(0).0), Bound::Included(run.row(last).0));
-        let replaced =
-            self.ops.range::<[u8], _>(span).map(|(key, _)| key).filter(|key| run.get(key).is_some());
-        for key in Vec::from_iter(replaced.cloned()) {
-            self.ops.remove(&key);
-        }
-        self.bytes += run.bytes();
-        self.runs.push(run);
-    }
-
-    /// They count before [`WriteBatch::iter`].
-    pub(crate) fn runs(&self) -> &[SortedRun] {
-        &self.runs
-    }
-
-    /// Turns the runs into writes of single keys.
-    fn dissolve_runs(&mut self) {
-        for run in std::mem::take(&mut self.runs).iter().rev() {
-            for (key, value) in run.iter() {
-                self.ops.entry(key.to_vec()).or_insert_with(|| Some(Bytes::copy_from_slice(value)));
-            }
-        }
-    }
-
-    fn push(&mut self, key: Key, value: Option<Bytes>) {
-        self.bytes += key.len() + value.as_ref().map_or(0, Bytes::len);
-        self.ops.insert(key, value);
-    }
-
-    /// What this batch does to a key: `None` if nothing, `Some(None)` if it removes it.
-    pub fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        let is_in_range = || self.ranges.iter().any(|range| range.contains(key));
-        let in_run =
-            || self.runs.iter().rev().find_map(|run| run.get(key)).map(|v| Some(Bytes::copy_from_slice(v)));
-        self.ops.get(key).cloned().or_else(in_run).or_else(|| is_in_range().then_some(None))
-    }
-
     /// Takes over the writes of another batch; they win over the ones already here.
-    pub fn append(&mut self, mut other: WriteBatch) {
-        self.bytes += other.bytes;
-        other.dissolve_runs();
-        other.ranges.into_iter().for_each(|range| self.delete_range(range));
-        self.ops.append(&mut other.ops);
+    pub fn append(&mut self, other: WriteBatch) {
+        self.rows.append(other.rows);
     }
+}
 
-    /// Keys written, about.
-    pub fn len(&self) -> usize {
-        self.ops.len() + self.runs.iter().map(SortedRun::len).sum::<usize>()
+impl Deref for WriteBatch {
+    type Target = Batch;
+
+    #[inline]
+    fn deref(&self) -> &Batch {
+        &self.rows
     }
+}
 
-    /// Nothing to write?
-    pub fn is_empty(&self) -> bool {
-        self.ops.is_empty() && self.runs.is_empty() && self.ranges.is_empty()
-    }
-
-    /// Bytes of keys and values put in (overwritten ones are counted too).
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// The writes of single keys, in key order; `None` removes.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&Bytes>)> + Clone {
-        self.ops.iter().map(|(k, v)| (k.as_slice(), v.as_ref()))
-    }
-
-    pub(crate) fn into_ops(mut self) -> BTreeMap<Key, Option<Bytes>> {
-        self.dissolve_runs();
-        self.ops
-    }
-
-    /// Refuses keys an engine cannot hold. An engine calls this before it writes anything.
-    pub(crate) fn check(&self) -> crate::Result<()> {
-        let is_reserved = |key: &Key| key.starts_with(RESERVED_PREFIX);
-        if self.ranges.iter().any(|range| range.contains(RESERVED_PREFIX) || is_reserved(&range.start)) {
-            return Err(crate::Error::ReservedKey);
-        }
-        let mut lengths = self.runs.iter().flat_map(SortedRun::iter).map(|(key, _)| key.len());
-        if let Some(length) = lengths.find(|length| *length > crate::ENGINE_KEY_BYTES_MAX) {
-            return Err(crate::Error::KeyLength(length));
-        }
-        match self
-            .ops
-            .keys()
-            .find(|k| k.is_empty() || k.len() > crate::ENGINE_KEY_BYTES_MAX || is_reserved(k))
-        {
-            Some(k) if is_reserved(k) => Err(crate::Error::ReservedKey),
-            Some(k) => Err(crate::Error::KeyLength(k.len())),
-            None => Ok(()),
-        }
+impl DerefMut for WriteBatch {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Batch {
+        &mut self.rows
     }
 }

@@ -16,10 +16,12 @@ use std::sync::Arc;
 use isochrone_base::memory::Budget;
 use isochrone_base::{Backpressure, Bytes, ClusterVersion, KeyRange, Timestamp};
 
+pub use isochrone_lsm::Stats as EngineStats;
+
 use crate::{Result, WriteBatch};
 
 /// Longest physical key an engine holds, in bytes. A user key of `KEY_BYTES_MAX` escaped into the history space fits.
-pub const ENGINE_KEY_BYTES_MAX: usize = 65_535;
+pub const ENGINE_KEY_BYTES_MAX: usize = isochrone_lsm::KEY_BYTES_MAX;
 
 const _: () = assert!(2 * isochrone_base::limits::KEY_BYTES_MAX + 64 < ENGINE_KEY_BYTES_MAX);
 
@@ -32,10 +34,6 @@ pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
 /// Keys with their values, for [`Engine::ingest`].
 pub type Rows<'a> = dyn Iterator<Item = (Bytes, Bytes)> + 'a;
-
-/// Called on the engine's flush thread with the new [`Engine::flushed_seq`]. Must be quick and must not call the
-/// engine's `flush`.
-pub type FlushCallback = Box<dyn Fn(u64) + Send + Sync>;
 
 /// Blocks until the log holds, durably, all that the engine's batches so far were made from.
 pub type LogBarrier = Box<dyn Fn() -> Result<()> + Send + Sync>;
@@ -134,7 +132,7 @@ pub trait Engine: Reader {
         Backpressure::None
     }
 
-    /// Blocks while there is [`Engine::backpressure`], for a bulk writer that has a thread of its own.
+    /// Waits as [`Engine::backpressure`] asks, for a bulk writer that has a thread of its own.
     fn wait_for_compaction(&self) {}
 
     /// The number of the last batch written; 0 if none since the engine was opened.
@@ -149,9 +147,6 @@ pub trait Engine: Reader {
 
     /// Waits until everything written before the call is durable.
     fn flush(&self) -> Result<()>;
-
-    /// Registers a function to be called whenever [`Engine::flushed_seq`] rose.
-    fn on_flush(&self, callback: FlushCallback);
 
     /// Sets the write-ahead rule: a flush passes this barrier after it has chosen its batches, and before it
     /// stores any of them. An error of the barrier is the flush's. The barrier must not call the engine.
@@ -192,11 +187,7 @@ pub trait Engine: Reader {
     fn stats(&self) -> EngineStats;
 }
 
-pub(crate) fn write_in_batches<E: Engine + ?Sized>(
-    engine: &E,
-    rows: &mut Rows<'_>,
-    bytes: usize,
-) -> Result<()> {
+fn write_in_batches<E: Engine + ?Sized>(engine: &E, rows: &mut Rows<'_>, bytes: usize) -> Result<()> {
     let mut batch = WriteBatch::new();
     for (key, value) in rows {
         // A copy, so that no row keeps the buffer in memory that it is a part of.
@@ -207,37 +198,4 @@ pub(crate) fn write_in_batches<E: Engine + ?Sized>(
         }
     }
     engine.write(batch)
-}
-
-/// Figures of an engine, since it was opened unless said otherwise.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EngineStats {
-    /// Batches written.
-    pub batches: u64,
-    /// Bytes of keys and values written.
-    pub bytes_written: u64,
-    /// Bytes of keys and values that went straight to table files.
-    pub ingested_bytes: u64,
-    /// Flushes done.
-    pub flushes: u64,
-    /// Bytes in memory flushed.
-    pub flushed_bytes: u64,
-    /// Compactions done.
-    pub compactions: u64,
-    /// Writes that had to wait for a flush or compaction.
-    pub stalls: u64,
-    /// Sorted runs in level 0, now.
-    pub l0_runs: u64,
-    /// Table files, now.
-    pub tables: u64,
-    /// Bytes on disk, now.
-    pub disk_bytes: u64,
-    /// Bytes not durable yet, now.
-    pub memtable_bytes: u64,
-    /// Snapshots and scans held, now.
-    pub snapshots: u64,
-    /// Why flushes stopped, if they did.
-    pub poisoned: Option<String>,
-    /// The first bytes found on disk that are not what was written.
-    pub damage: Option<String>,
 }

@@ -81,6 +81,19 @@ impl Error {
     }
 }
 
+impl From<isochrone_lsm::Error> for Error {
+    fn from(error: isochrone_lsm::Error) -> Error {
+        use isochrone_lsm::Error as Of;
+        match error {
+            Of::Io { doing, source } => Error::Io { doing, source },
+            Of::Corruption(what) => Error::Corruption(what),
+            Of::Poisoned(cause) => Error::Poisoned(Arc::new(Of::clone(&cause).into())),
+            Of::KeyLength(bytes) => Error::KeyLength(bytes),
+            Of::ReservedKey => Error::ReservedKey,
+        }
+    }
+}
+
 impl From<DecodeError> for Error {
     fn from(e: DecodeError) -> Error {
         Error::Corruption(e.to_string())

@@ -14,20 +14,20 @@
 
 mod batch;
 pub mod bugs;
+mod dir;
 pub mod engine;
 mod error;
 mod lsm;
 mod mem;
 pub mod metrics;
 pub mod mvcc;
-mod sorted_run;
 
 pub use batch::WriteBatch;
+pub use dir::DIRECTORY_UNLOCKED;
 pub use engine::{
-    Counted, ENGINE_KEY_BYTES_MAX, Engine, EngineStats, FlushCallback, LogBarrier, Reader, ScanIter, Snapshot,
+    Counted, ENGINE_KEY_BYTES_MAX, Engine, EngineStats, LogBarrier, Reader, ScanIter, Snapshot,
 };
 pub use error::{Error, Result};
-pub use lsm::{
-    DIRECTORY_UNLOCKED, DiskWait, L0_RUNS_MAX, LsmConfig, LsmEngine, MEMTABLE_BYTES_MIN, set_disk_wait,
-};
+pub use isochrone_lsm::{Config as LsmConfig, set_disk_wait};
+pub use lsm::LsmEngine;
 pub use mem::MemEngine;

@@ -1,4 +1,4 @@
-//! An engine in memory, for the simulator and `--storage memory`.
+//! An engine in memory, for tests and `--storage memory`.
 //!
 //! A map from key to its versions, each with the number of the batch that wrote it. A snapshot pins a number. The
 //! flushed image is such a pin too: a flush moves it to the newest batch at once, a crash throws away every version
@@ -18,9 +18,9 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Backpressure, Bytes, ClusterVersion, KeyRange};
+use isochrone_base::{Bytes, ClusterVersion, KeyRange};
 
-use crate::{Engine, EngineStats, FlushCallback, LogBarrier, Reader, Result, ScanIter, Snapshot, WriteBatch};
+use crate::{Engine, EngineStats, LogBarrier, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
 /// Keys with overwritten versions below which no sweep is worth its time.
 const SWEEP_KEYS_MIN: usize = 4_096;
@@ -39,7 +39,6 @@ struct Shared {
     state: RwLock<State>,
     /// How often each batch number is pinned.
     pins: Mutex<Pins>,
-    callbacks: Mutex<Vec<FlushCallback>>,
     log_barrier: Mutex<Option<LogBarrier>>,
     version: Arc<ClusterVersion>,
 }
@@ -76,7 +75,6 @@ struct State {
     written: u64,
     flushed: u64,
     bytes_since_flush: u64,
-    backpressure: Backpressure,
     stats: EngineStats,
 }
 
@@ -182,7 +180,7 @@ impl MemEngine {
         engine
     }
 
-    /// What a power cut does: everything written after the last flush is gone. Snapshots, scans and callbacks from before are
+    /// What a power cut does: everything written after the last flush is gone. Snapshots and scans from before are
     /// void: drop them first. Batch numbers go on from the flushed one.
     pub fn crash(&self) {
         let mut state = self.0.write();
@@ -205,13 +203,7 @@ impl MemEngine {
         pins.crashes += 1;
         pins.counts = BTreeMap::from([(flushed, 1)]);
         drop(pins);
-        self.0.callbacks.lock().expect("no panic in a callback").clear();
         *lock(&self.0.log_barrier) = None;
-    }
-
-    /// Plays a compaction that is behind, or has caught up.
-    pub fn set_backpressure(&self, backpressure: Backpressure) {
-        self.0.write().backpressure = backpressure;
     }
 
     fn pin(&self) -> MemSnapshot {
@@ -341,13 +333,13 @@ impl Engine for MemEngine {
         let state = &mut *state;
         let seq = state.written + 1;
         for range in batch.take_ranges() {
-            for (key, _) in state.map.range::<[u8], _>(crate::batch::bounds(&range)) {
+            for (key, _) in state.map.range::<[u8], _>(isochrone_lsm::bounds(&range)) {
                 if batch.get(key).is_none() {
                     batch.delete(key.to_vec());
                 }
             }
         }
-        for (key, value) in batch.into_ops() {
+        for (key, value) in batch.rows.into_ops() {
             let removal = value.is_none();
             match state.map.get_mut(key.as_slice()) {
                 None if removal => {}
@@ -380,10 +372,6 @@ impl Engine for MemEngine {
         Ok(())
     }
 
-    fn backpressure(&self) -> Backpressure {
-        self.0.read().backpressure
-    }
-
     fn written_seq(&self) -> u64 {
         self.0.read().written
     }
@@ -393,19 +381,12 @@ impl Engine for MemEngine {
     }
 
     fn request_flush(&self) -> Result<u64> {
-        let flushed = {
-            let mut state = self.0.write();
-            if state.flushed == state.written {
-                return Ok(state.flushed);
-            }
+        let mut state = self.0.write();
+        if state.flushed < state.written {
             lock(&self.0.log_barrier).iter().try_for_each(|barrier| barrier())?;
             state.flush(&mut self.0.pins());
-            state.flushed
-        };
-        for callback in self.0.callbacks.lock().expect("no panic in a callback").iter() {
-            callback(flushed);
         }
-        Ok(flushed)
+        Ok(state.flushed)
     }
 
     fn flush(&self) -> Result<()> {
@@ -414,10 +395,6 @@ impl Engine for MemEngine {
 
     fn set_log_barrier(&self, barrier: LogBarrier) {
         *lock(&self.0.log_barrier) = Some(barrier);
-    }
-
-    fn on_flush(&self, callback: FlushCallback) {
-        self.0.callbacks.lock().expect("no panic in a callback").push(callback);
     }
 
     fn memtable_bytes(&self) -> u64 {

@@ -40,6 +40,16 @@ pub const METRICS: &[Metric] = &[
     counter("isochrone_storage_flushed_bytes_total", "Bytes of memory flushed.", |s| s.flushed_bytes),
     counter("isochrone_storage_compactions_total", "Compactions done.", |s| s.compactions),
     counter(
+        "isochrone_storage_compacted_bytes_total",
+        "Bytes of the files that compactions have written.",
+        |s| s.compacted_bytes,
+    ),
+    gauge(
+        "isochrone_storage_debt_bytes",
+        "Bytes that await compaction; bulk writes slow down as they grow.",
+        |s| s.debt_bytes,
+    ),
+    counter(
         "isochrone_storage_stalls_total",
         "Writes that waited because flushes or compactions were too far behind.",
         |s| s.stalls,

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use isochrone_base::backpressure::DELAY;
 use isochrone_base::{LogIndex, Members, bank};
 use raft::eraftpb::{ConfChangeV2, Entry};
 use raft::{INVALID_ID, RawNode, StateRole};
@@ -71,10 +70,10 @@ impl Replica {
     pub(crate) fn is_deferred(&self, env: &Env) -> bool {
         let is_large = self.last_large > self.applied || self.backlog_bytes >= BULK_BYTES_MIN;
         // Jobs follow each other faster than a leader's delay, since a commit may need several.
-        let is_due = Duration::from_nanos(env.now - self.last_job_ns) >= DELAY / 2;
+        let waited = 2 * Duration::from_nanos(env.now - self.last_job_ns);
         !self.is_applying()
             && !self.is_leader()
-            && env.shared.machine.backpressure(self.shard).holds_back(is_due)
+            && env.shared.machine.backpressure(self.shard).holds_back(waited)
             && (is_large || env.shared.machine.expands_entries(self.shard))
     }
 

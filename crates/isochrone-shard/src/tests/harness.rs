@@ -16,7 +16,7 @@ use isochrone_clock::Hlc;
 use isochrone_env::fake::{ManualClock, NoWait};
 use isochrone_env::{Clock, Timer};
 use isochrone_storage::{
-    Engine, EngineStats, FlushCallback, LogBarrier, MemEngine, Reader, ScanIter, Snapshot, WriteBatch, mvcc,
+    Engine, EngineStats, LogBarrier, MemEngine, Reader, ScanIter, Snapshot, WriteBatch, mvcc,
 };
 use tokio::sync::oneshot;
 
@@ -200,9 +200,6 @@ impl Engine for Hooked {
     }
     fn set_log_barrier(&self, barrier: LogBarrier) {
         self.inner.set_log_barrier(barrier);
-    }
-    fn on_flush(&self, callback: FlushCallback) {
-        self.inner.on_flush(callback);
     }
     fn memtable_bytes(&self) -> u64 {
         self.inner.memtable_bytes()

@@ -11,8 +11,8 @@ use isochrone_clock::Hlc;
 use isochrone_env::fake::{Fault, ManualClock, MemDisk};
 use isochrone_env::{Disk, Random, SplitMix64};
 use isochrone_storage::{
-    Engine, EngineStats, FlushCallback, LogBarrier, LsmConfig, LsmEngine, MemEngine, Reader, ScanIter,
-    Snapshot, WriteBatch, mvcc,
+    Engine, EngineStats, LogBarrier, LsmConfig, LsmEngine, MemEngine, Reader, ScanIter, Snapshot, WriteBatch,
+    mvcc,
 };
 
 use super::harness::*;
@@ -206,9 +206,6 @@ impl Engine for Fragile {
     }
     fn set_log_barrier(&self, barrier: LogBarrier) {
         self.inner.set_log_barrier(barrier);
-    }
-    fn on_flush(&self, callback: FlushCallback) {
-        self.inner.on_flush(callback);
     }
     fn memtable_bytes(&self) -> u64 {
         self.inner.memtable_bytes()

@@ -3,7 +3,7 @@
 //! Consensus holds back large entries. The resolution of a staged piece is a small entry that writes many rows,
 //! so the leaseholder delays it here.
 
-use isochrone_base::backpressure::DELAY;
+use isochrone_base::backpressure::DELAY_MAX;
 use isochrone_base::{Backpressure, ShardId, bank, keyspace};
 
 use crate::api::{Mode, PieceId};
@@ -42,22 +42,24 @@ impl Shards {
 }
 
 impl LocalShards {
-    /// Waits for [`DELAY`] at most, and only while no request waits for the piece.
+    /// Waits for the delay of bulk writes, and only while no request waits for the piece.
     pub(crate) async fn delay_resolution(&self, id: &PieceId) {
-        let gives_way = || {
+        let gives_way = |waited| {
             let shard = self.shards.of_key(&id.key)?;
-            (self.shards.backpressure(shard.id) != Backpressure::None).then_some(())?;
+            self.shards.backpressure(shard.id).holds_back(waited).then_some(())?;
             let g = shard.lock();
             let piece = g.repl.prepared.get(&RecordKey::of(id))?;
             // Reads take the rows of a noticed piece from its body (R37).
             let is_readable = piece.has_keys_in_body() && piece.noticed().is_some();
             Some(is_readable && !g.waiters.contains_key(&piece_hash(id.txn, id.piece)))
         };
-        for _ in 0..CHECKS {
-            if gives_way() != Some(true) || bank::has("resolution-ignores-compaction") {
+        for check in 0..CHECKS {
+            if gives_way(DELAY_MAX / CHECKS * check) != Some(true)
+                || bank::has("resolution-ignores-compaction")
+            {
                 return;
             }
-            self.timer.sleep(DELAY / CHECKS).await;
+            self.timer.sleep(DELAY_MAX / CHECKS).await;
         }
     }
 }

@@ -4,9 +4,9 @@ use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
 use crate::script::{
-    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, exclusion,
-    frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices, past,
-    queues, races, reclaims, repairs, sequences, sessions, slots, topics, upgrades, write_skew,
+    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
+    exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
+    past, queues, races, reclaims, repairs, sequences, sessions, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -14,6 +14,19 @@ pub type Schedule = fn(u64) -> Result<(), String>;
 
 /// Bugs, each with a schedule that shows it whatever the seed.
 pub const SCHEDULES: &[(&str, Schedule)] = &[
+    ("point-read-ignores-ranges", engine::long_histories),
+    ("rewritten-range-not-marked", engine::long_histories),
+    ("range-tombstone-removed-early", engine::long_histories),
+    ("ingestion-ignores-tombstones", engine::long_histories),
+    ("deletion-dropped-early", engine::long_histories),
+    ("move-passes-older-rows", engine::long_histories),
+    ("merged-rows-count-as-newest", engine::long_histories),
+    ("purge-before-the-flush", engine::power_cuts),
+    ("ingestion-skips-the-flush", engine::power_cuts),
+    ("value-file-removed-before-the-flush", engine::long_histories),
+    ("table-not-synced", engine::power_cuts),
+    ("table-name-not-synced", engine::power_cuts),
+    ("opening-trusts-the-page-cache", engine::power_cuts),
     ("cut-log-not-doubted", lost_writes::lost_entry),
     ("lost-vote-forgotten", lost_writes::lost_vote),
     ("log-behind-rows-trusted", lost_writes::log_behind_rows),

@@ -3,13 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use isochrone_base::NodeId;
 use isochrone_base::version::NEWEST;
-use isochrone_base::{Bytes, KeyRange, NodeId};
 use isochrone_env::Env;
 use isochrone_env::fake::MemDisk;
 use isochrone_node::datadir::{Flag, has_flag, set_flag};
 use isochrone_shard::lifecycle::merge::RIGHT_HALF_LOST;
-use isochrone_storage::{Engine, Reader, WriteBatch};
 use isochrone_wal::Position;
 
 use super::Fleet;
@@ -23,14 +22,13 @@ const NOTICED_MAX: Duration = Duration::from_secs(25);
 pub(super) struct Copy {
     node: NodeId,
     disk: MemDisk,
-    rows: Vec<(Bytes, Bytes)>,
     log_end: Position,
 }
 
 impl Fleet {
     /// May this node lose what it holds? Answers its world.
     fn may_lose(&self, node: NodeId) -> Option<Env> {
-        let is_new = |n: NodeId| self.world.machines[&n].engine.version().has(NEWEST);
+        let is_new = |n: NodeId| self.world.machines[&n].version().has(NEWEST);
         let is_spare = self.is_complete()
             && self.rotting.is_empty()
             && self.world.founders().len() > 1
@@ -40,30 +38,16 @@ impl Fleet {
             .map(|life| life.node.env.clone())
     }
 
-    pub(crate) fn rows(&self, node: NodeId) -> Vec<(Bytes, Bytes)> {
-        self.world.machines[&node].engine.scan(&KeyRange::all(), false).flatten().collect()
-    }
-
-    pub(crate) fn inject(&mut self, node: NodeId, disk: &MemDisk, rows: Vec<(Bytes, Bytes)>) {
+    pub(crate) fn inject(&mut self, node: NodeId, disk: &MemDisk) {
         self.end(node, true);
-        let machine = &self.world.machines[&node];
-        let (mut gone, mut back) = (WriteBatch::new(), WriteBatch::new());
-        self.rows(node).into_iter().for_each(|(key, _)| gone.delete(key.to_vec()));
-        rows.into_iter().for_each(|(key, value)| back.put(key.to_vec(), value));
-        machine
-            .engine
-            .write(gone)
-            .and(machine.engine.write(back))
-            .and(machine.engine.flush())
-            .expect("memory does not fail");
-        machine.disk.restore(disk);
+        self.world.machines[&node].disk.restore(disk);
         self.mark_damaged(node);
     }
 
     /// As a server leaves its directory after damage.
     fn set_aside(&mut self, node: NodeId, env: &Env) {
         self.world.fault("refill", &[u64::from(node.0)]);
-        self.inject(node, &MemDisk::new(), Vec::new());
+        self.inject(node, &MemDisk::new());
         for flag in [Flag::Amnesic, Flag::VoteRecovery] {
             set_flag(env, Path::new(DIR), flag, true).expect("the disk is new");
         }
@@ -89,14 +73,13 @@ impl Fleet {
             .min();
         if let Some(copy) = self.copy.take_if(|copy| Some(copy.log_end) < known) {
             self.world.fault("old copy", &[u64::from(node.0)]);
-            self.inject(node, &copy.disk, copy.rows);
+            self.inject(node, &copy.disk);
             self.restored = Some((node, self.now));
         } else if self.copy.is_none() {
             self.end(node, true);
             let disk = self.world.machines[&node].disk.fork();
             let log = crate::rot::contents(&disk, &self.world.options.tuning);
-            self.copy =
-                log.ok().map(|(report, _)| Copy { node, disk, rows: self.rows(node), log_end: report.end });
+            self.copy = log.ok().map(|(report, _)| Copy { node, disk, log_end: report.end });
         }
     }
 

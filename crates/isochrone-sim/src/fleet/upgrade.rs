@@ -2,7 +2,6 @@
 
 use isochrone_base::NodeId;
 use isochrone_base::version::NEWEST;
-use isochrone_storage::Engine;
 
 use super::Fleet;
 use crate::world::Found;
@@ -21,13 +20,13 @@ impl Fleet {
         }
         self.world.fault("upgrade", &[u64::from(old.0)]);
         self.end(old, false);
-        self.world.machines[&old].engine.version().upgrade();
+        self.world.machines[&old].version().upgrade();
     }
 
     /// V2: an upgrade may finish without a node that has neither a replica nor a lease. The others refuse
     /// that node, and its operator upgrades it.
     pub(super) fn look_after_upgrade(&mut self) -> Result<(), Found> {
-        if !self.is_upgrading || !self.world.machines.values().any(|m| m.engine.version().has(NEWEST)) {
+        if !self.is_upgrading || !self.world.machines.values().any(|m| m.version().has(NEWEST)) {
             return Ok(());
         }
         self.is_upgrading = false;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::backpressure::DELAY_MAX;
 use isochrone_base::{Backpressure, NodeId, ShardId};
 use isochrone_consensus::GroupStatus;
 use isochrone_consensus::RaftMessageType::MsgAppend;
@@ -43,7 +44,7 @@ impl Stage {
     }
 
     fn set_backpressure(&self, backpressure: Backpressure) {
-        self.world.machines.values().for_each(|machine| machine.engine.set_backpressure(backpressure));
+        self.world.machines.values().for_each(|machine| machine.set_backpressure(backpressure));
     }
 
     fn write_times(&mut self, account: u64, times: i64) -> Result<(), String> {
@@ -175,7 +176,7 @@ pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
     if bulk.is_done() {
         return Err("TH10: a bulk write is applied while compaction is behind".into());
     }
-    stage.world.machines[&LEADER].engine.set_backpressure(Backpressure::None);
+    stage.world.machines[&LEADER].set_backpressure(Backpressure::None);
     stage.until(3 * SECOND, "the bulk write ends", |_| bulk.is_done())?;
     if bulk.take() != Some(true) {
         return Err("a bulk write has failed after it waited for compaction".into());
@@ -192,9 +193,9 @@ pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
 /// down: by their leader, and then by followers whose backlog is full.
 pub fn large_commits_beside_a_long_merge(seed: u64) -> Result<(), String> {
     let (mut stage, _) = open(seed, Tuning { backlog_bytes_max: 1 << 10, ..Tuning::USUAL })?;
-    stage.set_backpressure(Backpressure::Delay);
-    for at_leader in [Backpressure::Delay, Backpressure::None] {
-        stage.world.machines[&LEADER].engine.set_backpressure(at_leader);
+    stage.set_backpressure(Backpressure::Delay(DELAY_MAX));
+    for at_leader in [Backpressure::Delay(DELAY_MAX), Backpressure::None] {
+        stage.world.machines[&LEADER].set_backpressure(at_leader);
         for _ in 0..4 {
             let commit = stage.spawn(LEADER, |node| write_bulk(node, 200));
             stage.until(20 * SECOND, "a large commit ends", |_| commit.is_done())?;
@@ -211,7 +212,7 @@ pub fn large_commits_beside_a_long_merge(seed: u64) -> Result<(), String> {
 /// A staged transaction commits during a long merge. Its pieces are resolved slowly, but all of them.
 pub fn resolution_beside_a_long_merge(seed: u64) -> Result<(), String> {
     let (mut stage, shard) = open(seed, Tuning::USUAL)?;
-    stage.set_backpressure(Backpressure::Delay);
+    stage.set_backpressure(Backpressure::Delay(DELAY_MAX));
     let commit = stage.spawn(LEADER, |node| write_bulk(node, 1_200));
     stage.until(20 * SECOND, "a staged commit ends", |_| commit.is_done())?;
     stage.wait(SECOND / 2)?;
@@ -224,12 +225,12 @@ pub fn resolution_beside_a_long_merge(seed: u64) -> Result<(), String> {
 /// Only a follower's compaction is behind when the leader resolves many pieces. It follows a few at a time.
 pub fn resolution_at_a_follower_that_is_behind(seed: u64) -> Result<(), String> {
     let (mut stage, shard) = open(seed, Tuning::USUAL)?;
-    stage.world.machines[&LEADER].engine.set_backpressure(Backpressure::Delay);
+    stage.world.machines[&LEADER].set_backpressure(Backpressure::Delay(DELAY_MAX));
     let commit = stage.spawn(LEADER, |node| write_bulk(node, 12_000));
     stage.until(30 * SECOND, "a staged commit ends", |_| commit.is_done())?;
     stage.wait(SECOND / 2)?;
     stage.set_backpressure(Backpressure::None);
-    stage.world.machines[&FOLLOWER].engine.set_backpressure(Backpressure::Delay);
+    stage.world.machines[&FOLLOWER].set_backpressure(Backpressure::Delay(DELAY_MAX));
     stage.wait(2 * SECOND)?;
     if stage.staged_pieces(LEADER, shard) > 0 || stage.staged_pieces(FOLLOWER, shard) == 0 {
         return Err("TH10: a follower that is behind resolves as fast as its leader".into());

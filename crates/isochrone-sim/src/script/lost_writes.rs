@@ -47,7 +47,7 @@ impl Stage {
     /// What the victim writes from now on will be lost, and no witness hears of it.
     fn take_image(&self) -> Image {
         self.filter().mute(Some(VICTIM));
-        Image { disk: self.world.machines[&VICTIM].disk.fork(), rows: self.fleet.rows(VICTIM) }
+        Image { disk: self.world.machines[&VICTIM].disk.fork(), rows: self.world.machines[&VICTIM].rows() }
     }
 
     /// Leaves a damaged batch at the end of the image's log, as a torn write does.
@@ -62,7 +62,8 @@ impl Stage {
 
     fn restart_victim_from(&mut self, image: Image) -> Result<(), String> {
         self.kill(VICTIM);
-        self.fleet.inject(VICTIM, &image.disk, image.rows);
+        self.world.machines[&VICTIM].set_rows(&image.disk, image.rows).map_err(|e| e.to_string())?;
+        self.fleet.inject(VICTIM, &image.disk);
         // What was sent to its earlier life does not reach the next.
         self.wait(SECOND / 10)?;
         self.filter().mute(None);

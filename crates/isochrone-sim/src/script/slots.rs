@@ -72,18 +72,22 @@ pub fn slot_beside_an_open_writer(seed: u64) -> Result<(), String> {
 /// All clocks leap ahead while a slot waits for a writer. It must not wait out the leap, and must read
 /// journals from its start on (JN3).
 pub fn slot_during_a_leap(seed: u64) -> Result<(), String> {
+    // Whether a leap is still being judged when the writer ends depends on their pace.
+    [10, 7, 13].into_iter().try_for_each(|pause| slot_during_leaps(seed, Duration::from_millis(pause)))
+}
+
+fn slot_during_leaps(seed: u64, pause: Duration) -> Result<(), String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     run(&mut stage, "SIM45", &[SET_UP])?;
     let writer: Timetable = &[(0, "BEGIN", "0"), (0, "INSERT INTO u VALUES (9)", "0"), (15, "ROLLBACK", "0")];
     let (_writer, slot) = (start(&stage, NodeId(2), writer)?, start(&stage, NodeId(1), &[(4, CREATE, "1")])?);
     stage.wait(Duration::from_secs(2))?;
-    // Again and again, so that one leap is still being judged when the writer ends.
     for minutes in 1..=60 {
         for node in stage.up() {
             let now_us = EPOCH_US + stage.now().as_micros() as u64;
             stage.world.skew(node).set_for(now_us, minutes * 60_000_000, Duration::from_secs(3_600));
         }
-        stage.wait(Duration::from_millis(10))?;
+        stage.wait(pause)?;
     }
     stage
         .until(SET_UP_MAX, "the slot is created", |_| slot.is_done())

@@ -4,12 +4,12 @@
 //! searched for in the batch.
 
 use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_lsm::SortedRun;
 
 use super::{
     FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Newest, PART_BYTES, Space, StoredValue,
     history_prefix, put_row,
 };
-use crate::sorted_run::SortedRun;
 use crate::{Error, Reader, Result, WriteBatch};
 
 /// Fewer rows are not worth a run, which every later lookup in the batch has to pass.

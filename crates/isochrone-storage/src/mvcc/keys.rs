@@ -29,7 +29,7 @@ pub enum Space {
     /// Transaction records.
     Record = b'r',
     /// Rows that are overwritten in place and have no history.
-    Unversioned = crate::batch::UNVERSIONED_SPACE,
+    Unversioned = b'u',
 }
 
 impl Space {

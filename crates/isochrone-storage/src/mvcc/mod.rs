@@ -204,7 +204,8 @@ pub fn put_version_of_parts<R: Reader + ?Sized>(
     parts: Overflow,
 ) -> Result<()> {
     put_version(batch, reader, key, ts, Some(&[]))?;
-    batch.put(data_key(key), StoredValue::Overflow(parts, batch.writer).row(ts));
+    let row = StoredValue::Overflow(parts, batch.writer).row(ts);
+    batch.put(data_key(key), row);
     Ok(())
 }
 

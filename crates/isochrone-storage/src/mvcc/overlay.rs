@@ -17,10 +17,10 @@ use std::sync::{Arc, Mutex};
 
 use isochrone_base::memory::Budget;
 use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_lsm::SortedRun;
 
 use super::{FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Overflow, Space, put_row, user_key};
 use crate::engine::Visitor;
-use crate::sorted_run::SortedRun;
 use crate::{Reader, Result, ScanIter, Snapshot};
 
 /// Past this, an overlay forgets the pieces that it has loaded.

@@ -74,6 +74,6 @@ impl Rig for LsmRig {
         self.engine = Some(LsmEngine::open(self.dir.path(), tiny()).unwrap());
     }
     fn compact(&self) {
-        self.engine.as_ref().unwrap().compact().unwrap();
+        self.engine.as_ref().unwrap().tree().compact().unwrap();
     }
 }

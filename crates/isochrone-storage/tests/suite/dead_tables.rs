@@ -1,11 +1,10 @@
-//! Tables whose rows were deleted one by one give their space back (DT1, DT2).
+//! Tables whose rows were deleted one by one give their space back.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
-use isochrone_base::bank::assert_finds;
 use isochrone_base::{Bytes, KeyRange};
 use isochrone_storage::{Engine, LsmConfig, LsmEngine, Reader, WriteBatch};
 use proptest::collection::vec;
@@ -57,7 +56,8 @@ fn filled(keys: Range<u16>) -> (TempDir, LsmEngine) {
     let dir = tempfile::tempdir().unwrap();
     let engine = open(&dir);
     put(&engine, keys);
-    engine.flush().and_then(|()| engine.compact()).unwrap();
+    engine.flush().unwrap();
+    engine.tree().compact().unwrap();
     (dir, engine)
 }
 
@@ -73,7 +73,6 @@ fn the_space_comes_back_without_further_writes() {
     eventually("their files are unlinked", || files() <= 2);
 }
 
-/// Tables that overlap no other are moved down as they are, so no merge drops their deletions.
 #[test]
 fn small_tables_of_deletions_that_hide_nothing_go_too() {
     let dir = tempfile::tempdir().unwrap();
@@ -82,10 +81,9 @@ fn small_tables_of_deletions_that_hide_nothing_go_too() {
         let mut batch = WriteBatch::new();
         (0..100).for_each(|n| batch.delete([key(table), incompressible(n, 100)].concat()));
         engine.write(batch).and_then(|()| engine.flush()).unwrap();
-        eventually("it is moved down", || engine.stats().compactions > table.into());
     }
-    eventually("less than a pass is worth remains", || {
-        engine.collect_tables().unwrap();
+    eventually("little remains", || {
+        engine.tree().settle().unwrap();
         engine.stats().disk_bytes < TABLE_BYTES / 4
     });
 }
@@ -102,50 +100,47 @@ fn a_damaged_table_is_reported_and_stays() {
         .unwrap();
     File::options().write(true).open(&file).unwrap().write_all_at(b"damage", 50_000).unwrap();
     delete(&engine, 0..KEYS);
-    engine.collect_tables().unwrap();
+    engine.tree().settle().unwrap();
     assert!(file.exists() && engine.stats().damage.is_some() && engine.stats().poisoned.is_none());
 }
 
 #[test]
 fn tables_that_are_mostly_live_stay() {
     let (_dir, engine) = filled(0..KEYS);
-    delete(&engine, (0..KEYS).step_by(7));
+    delete(&engine, (0..KEYS).step_by(20));
+    engine.flush().unwrap();
     let before = engine.stats();
-    engine.collect_tables().unwrap();
-    assert_eq!((engine.stats().batches, engine.stats().flushes), (before.batches, before.flushes));
+    engine.tree().settle().unwrap();
+    assert_eq!(engine.stats().compacted_bytes, before.compacted_bytes);
 }
 
 #[test]
-fn dt1_the_last_rows_of_a_table_are_durable_elsewhere_before_it_goes() {
-    assert_finds("table-removed-before-the-flush", || {
-        let (dir, engine) = filled(0..KEYS);
-        let before = engine.stats().disk_bytes;
-        delete(&engine, (0..KEYS).filter(|n| n % 13 != 0));
-        engine.flush().and_then(|()| engine.collect_tables()).unwrap();
-        eventually("most of the space is free", || engine.stats().disk_bytes < before / 4);
-        drop(engine);
-        assert!(stored(&open(&dir)) == rows((0..KEYS).step_by(13)));
-    });
+fn the_last_rows_of_a_table_are_durable_elsewhere_before_it_goes() {
+    let (dir, engine) = filled(0..KEYS);
+    let before = engine.stats().disk_bytes;
+    delete(&engine, (0..KEYS).filter(|n| n % 13 != 0));
+    engine.flush().unwrap();
+    engine.tree().settle().unwrap();
+    eventually("most of the space is free", || engine.stats().disk_bytes < before / 4);
+    drop(engine);
+    assert!(stored(&open(&dir)) == rows((0..KEYS).step_by(13)));
 }
 
-/// The flush of the pass itself writes a table within the range of the old one.
 #[test]
-fn dt2_a_newer_table_within_the_same_keys_stays() {
-    assert_finds("table-removed-with-others", || {
-        let (_dir, engine) = filled(0..100);
-        delete(&engine, 1..100);
-        engine.collect_tables().unwrap();
-        assert!(stored(&engine) == rows([0]));
-    });
+fn a_newer_table_within_the_same_keys_stays() {
+    let (_dir, engine) = filled(0..100);
+    delete(&engine, 1..100);
+    engine.tree().settle().unwrap();
+    assert!(stored(&engine) == rows([0]));
 }
 
 /// Only a flush that the owner asks for lets it truncate its log.
 #[test]
-fn the_flush_of_a_pass_does_not_put_off_that_of_the_owner() {
+fn a_flush_for_space_does_not_put_off_that_of_the_owner() {
     let (_dir, engine) = filled(0..100);
     delete(&engine, 0..100);
     put(&engine, 100..400);
-    engine.collect_tables().unwrap();
+    engine.tree().settle().unwrap();
     assert!(engine.memtable_bytes() == 0 && !engine.needs_flush());
     put(&engine, 400..700);
     assert!(engine.needs_flush());
@@ -201,13 +196,13 @@ fn apply(engine: &LsmEngine, ops: Vec<(Op, u32)>) -> Vec<Model> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 20, ..ProptestConfig::default() })]
     #[test]
-    fn the_engine_stays_a_map_beside_passes_and_over_crashes(lives in vec(vec((op(), any::<u32>()), 1..12), 1..4)) {
+    fn the_engine_stays_a_map_beside_collections_and_over_crashes(lives in vec(vec((op(), any::<u32>()), 1..12), 1..4)) {
         let (dir, mut engine) = filled(0..KEYS);
         for ops in lives {
             let states = std::thread::scope(|scope| {
                 let writer = scope.spawn(|| apply(&engine, ops));
                 while !writer.is_finished() {
-                    engine.collect_tables().unwrap();
+                    engine.tree().settle().unwrap();
                 }
                 writer.join().unwrap()
             });

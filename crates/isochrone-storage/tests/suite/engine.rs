@@ -243,12 +243,10 @@ fn readers_see_whole_batches_on_disk() {
 }
 
 #[test]
-fn callbacks_tell_what_is_durable() {
+fn a_flush_reports_what_is_durable() {
     let rigs: [&dyn Rig; 2] = [&MemRig::new(), &LsmRig::new()];
     for rig in rigs {
-        let (sender, receiver) = std::sync::mpsc::channel();
         let engine = rig.engine();
-        engine.on_flush(Box::new(move |n| sender.send(n).unwrap()));
         for n in 0..3u8 {
             let mut batch = WriteBatch::new();
             batch.put([n], vec![n]);
@@ -257,7 +255,7 @@ fn callbacks_tell_what_is_durable() {
         assert_eq!((engine.written_seq(), engine.flushed_seq()), (3, 0));
         assert!(engine.memtable_bytes() > 0);
         assert_eq!(engine.request_flush().unwrap(), 3);
-        assert_eq!(receiver.recv().unwrap(), 3);
+        crate::common::eventually("the flush ends", || engine.flushed_seq() > 0);
         assert_eq!(engine.flushed_seq(), 3);
         assert_eq!(engine.memtable_bytes(), 0);
         engine.flush().unwrap();

@@ -145,7 +145,7 @@ fn damaged_tables_are_reported_and_never_answer() {
     let engine = open(path).unwrap();
     write(&engine, 1_000, 100).unwrap();
     engine.flush().unwrap();
-    engine.compact().unwrap();
+    engine.tree().compact().unwrap();
     drop(engine);
     let [table] = &tables(path)[..] else { panic!("one table") };
     let good = fs::read(table).unwrap();
@@ -228,7 +228,7 @@ fn old_files_go_when_the_last_reader_goes() {
         write(&engine, 500, 50).unwrap();
         engine.flush().unwrap();
     }
-    engine.compact().unwrap();
+    engine.tree().compact().unwrap();
     assert_eq!(
         scan.filter(|row| row.as_ref().unwrap().1.len() == 100).count(),
         499,
@@ -236,7 +236,7 @@ fn old_files_go_when_the_last_reader_goes() {
     );
     write(&engine, 1, 50).unwrap();
     engine.flush().unwrap();
-    engine.compact().unwrap();
+    engine.tree().compact().unwrap();
     assert_eq!(tables(dir.path()).len() as u64, engine.stats().tables);
     let versions = fs::read_dir(dir.path().join("tree")).unwrap().count();
     assert!(versions <= 5, "{versions} files next to the tables");
@@ -291,7 +291,7 @@ fn a_new_store_compresses_without_a_restart() {
     let engine = open(dir.path()).unwrap();
     write(&engine, 10_000, 100).unwrap();
     engine.flush().unwrap();
-    engine.compact().unwrap();
+    engine.tree().compact().unwrap();
     assert!(engine.stats().disk_bytes < 250_000, "{}", engine.stats().disk_bytes);
 }
 
@@ -303,7 +303,7 @@ fn tables_are_compressed_only_where_no_old_release_reads_them() {
         let engine = open(dir.path()).unwrap();
         write(&engine, 10_000, 100).unwrap();
         engine.flush().unwrap();
-        engine.compact().unwrap();
+        engine.tree().compact().unwrap();
         // Bounds at every place in a block.
         for (start, end) in (0..90).map(|n| (n, 3 * n + 1)).chain([(0, 10_000)]) {
             let key = |n: u32| format!("key{n:06}").into_bytes();

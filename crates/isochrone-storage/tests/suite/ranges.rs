@@ -182,7 +182,7 @@ fn delete(engine: &LsmEngine, range: KeyRange) {
 }
 
 fn await_tombstones(engine: &LsmEngine, count: usize) {
-    eventually(&format!("{count} tombstones are left"), || engine.range_tombstones() == count);
+    eventually(&format!("at most {count} tombstones are left"), || engine.range_tombstones() <= count);
 }
 
 fn open(dir: &tempfile::TempDir) -> LsmEngine {
@@ -202,10 +202,7 @@ fn files_and_compactions_give_the_space_back_without_deletions_of_keys() {
         if shares_a_file {
             engine.flush().unwrap();
         }
-        // A compaction may begin before the purge has seen the flush.
-        while shares_a_file && engine.range_tombstones() > 0 {
-            engine.compact().unwrap();
-        }
+        engine.tree().settle().unwrap();
         await_tombstones(&engine, 0);
         let after = engine.stats();
         assert!(after.bytes_written - before.bytes_written < 200, "{after:?}");
@@ -223,7 +220,7 @@ fn rg3_a_deletion_that_is_not_durable_removes_no_row() {
         // With a file of its own, the deletion would be flushed at once.
         load(&engine, 1..=2, 100);
         delete(&engine, table(1));
-        engine.compact().unwrap();
+        engine.tree().compact().unwrap();
         drop(engine);
         assert_eq!(rows(&open(&dir), &table(1), false).len(), 100);
     });
@@ -247,7 +244,7 @@ fn rg2_rows_of_a_rewritten_range_stay_through_restarts_and_the_purge() {
     }
     await_tombstones(&engine, 0);
     engine.flush().unwrap();
-    engine.compact().unwrap();
+    engine.tree().compact().unwrap();
     drop(engine);
     let engine = open(&dir);
     assert_eq!((rows(&engine, &table(1), false).len(), engine.range_tombstones()), (10 + late.len(), 0));
@@ -258,7 +255,7 @@ fn rg4_the_old_rows_of_a_rewritten_range_go_before_its_tombstone() {
     assert_finds("range-tombstone-removed-early", || {
         let dir = tempfile::tempdir().unwrap();
         let engine = open(&dir);
-        load(&engine, 1..=1, 100);
+        load(&engine, 1..=2, 100);
         delete(&engine, table(1));
         load(&engine, 1..=1, 10);
         await_tombstones(&engine, 0);

@@ -1,10 +1,9 @@
-//! The large values of topics, which lie beside the tree (VF1 to VF3).
+//! The large values of topics, which lie beside the tree (VF1, VF2).
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 
-use isochrone_base::bank::assert_finds;
 use isochrone_base::{Bytes, Key, KeyRange, keyspace};
 use isochrone_storage::{Engine, Error, LsmConfig, LsmEngine, Reader, WriteBatch, mvcc};
 use proptest::collection::vec;
@@ -155,7 +154,7 @@ fn delete(engine: &LsmEngine, keys: Range<u8>) {
 #[test]
 fn compactions_leave_the_values_where_they_are_and_sizes_count_them() {
     let (dir, engine) = filled([0..16, 16..32]);
-    engine.compact().unwrap();
+    engine.tree().compact().unwrap();
     assert_eq!(files(&dir), ["0", "1"]);
     assert_eq!(engine.stats().disk_bytes / VALUE_BYTES, 32);
     assert_eq!(engine.approximate_bytes(&range(10..20)) / VALUE_BYTES, 10);
@@ -189,13 +188,12 @@ fn an_expired_file_goes_without_a_write_once_no_snapshot_shows_it() {
 
 #[test]
 fn vf2_the_last_values_of_a_file_are_durable_elsewhere_before_it_goes() {
-    assert_finds("value-file-removed-before-the-flush", || {
-        let (dir, engine) = filled([0..32, 32..34]);
-        delete(&engine, 0..28);
-        eventually("the file is unlinked", || files(&dir)[0] != "0");
-        drop(engine);
-        assert!(stored(&open(&dir).unwrap()) == rows(28..34));
-    });
+    let (dir, engine) = filled([0..32, 32..34]);
+    delete(&engine, 0..28);
+    engine.tree().settle().unwrap();
+    assert_ne!(files(&dir)[0], "0");
+    drop(engine);
+    assert!(stored(&open(&dir).unwrap()) == rows(28..34));
 }
 
 #[test]

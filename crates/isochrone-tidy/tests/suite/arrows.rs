@@ -19,7 +19,8 @@ const ARROWS: &[(&str, &str)] = &[
     ("clock", "base env"),
     ("net", "base env"),
     ("wal", "base env"),
-    ("storage", "base"),
+    ("lsm", "base env"),
+    ("storage", "base env lsm"),
     ("consensus", "base env wal"),
     ("kv", "base placement env"),
     ("sequencer", "base env kv"),
@@ -54,7 +55,7 @@ const ARROWS: &[(&str, &str)] = &[
      "host node api base env clock net storage consensus placement kv types auth sql pgwire syntax \
       sched log catalog gateway changes backup etcd kafka"),
     ("cli", "api base env net wal shard syntax"),
-    ("sim", "base env check clock net wal storage consensus placement shard kv txn types sql node pgwire \
+    ("sim", "base env check clock net wal lsm storage consensus placement shard kv txn types sql node pgwire \
              log topics catalog gateway changes etcd sequencer exec ddl"),
     ("embedded", "base kv syntax pgwire changes types host sql"),
     ("isochrone", "base env node host server cli sim embedded"),
@@ -63,7 +64,7 @@ const ARROWS: &[(&str, &str)] = &[
 /// Crates of others that stop at one crate of ours.
 const FOREIGN: &[(&str, &str)] = &[
     ("raft", "isochrone-consensus"),
-    ("lsm-tree", "isochrone-storage"),
+    ("lsm-tree", "isochrone-lsm"),
     ("pgwire", "isochrone-pgwire"),
     ("axum", "isochrone-server"),
     ("hyper", "isochrone-server"),

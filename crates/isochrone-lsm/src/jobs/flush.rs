@@ -1,0 +1,68 @@
+//! Writes a sealed memtable to tables of level 0. One edit adds them all, so a flush holds whole batches.
+
+use std::sync::Arc;
+
+use isochrone_base::KeyRange;
+
+use super::output::{Output, may_have};
+use crate::Result;
+use crate::memtable::Memtable;
+use crate::scan::Merge;
+use crate::table::covering;
+use crate::version::Edit;
+use crate::view::View;
+
+/// A flush writes a value file if separable keys take at least a memtable divided by this. So a slow topic beside
+/// busy tables leaves no trail of small files.
+const SEPARATED_PART: u64 = 16;
+
+/// See the module.
+pub(crate) struct Flush {
+    /// Of the moment at which the memtable was sealed.
+    view: Arc<View>,
+    memtable: Arc<Memtable>,
+    rows: Merge,
+    separates: bool,
+    output: Output,
+}
+
+impl Flush {
+    /// For the active memtable of a view, which takes no more batches.
+    pub fn new(view: Arc<View>) -> Flush {
+        let (memtable, files) = (view.memtables[0].clone(), &view.files);
+        let separable_bytes = memtable.approximate_bytes(&(files.layout.separable_keys)());
+        Flush {
+            rows: memtable.scan(&KeyRange::all(), false, u64::MAX),
+            separates: separable_bytes >= files.config.memtable_bytes / SEPARATED_PART,
+            output: Output::new(files, 0),
+            memtable,
+            view,
+        }
+    }
+
+    /// The last step returns the edit.
+    pub fn step(&mut self) -> Result<Option<Edit>> {
+        let (View { version, tombstones, files, .. }, mut bytes) = (&*self.view, 0);
+        while bytes < files.config.step_bytes() {
+            let Some(row) = self.rows.next().transpose()? else {
+                return Ok(Some(Edit { tombstones: Some(tombstones.clone()), ..self.output.finish()? }));
+            };
+            bytes += row.bytes();
+            if tombstones.hides(&row) || row.value.is_none() && !may_have(&version.runs, &row.key) {
+                continue;
+            }
+            if self.output.begins_family(&row.key) {
+                let family = KeyRange::prefix((files.layout.family_of)(&row.key));
+                let is_large = self.memtable.approximate_bytes(&family) >= files.config.small_table_bytes();
+                if is_large {
+                    self.output.end_table()?;
+                }
+                // Such rows will probably move down as they are. Others are soon written again.
+                self.output.compresses =
+                    is_large && version.runs.iter().all(|r| covering(r, &row.key).is_none());
+            }
+            self.output.push_new(row, self.separates)?;
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,85 @@
+//! What a table says of itself in its section `meta`: a block of named values.
+
+use isochrone_base::Bytes;
+use lsm_tree::table::DataBlock;
+use lsm_tree::{InternalValue, SeqNo, ValueType};
+
+/// Every so many rows of a block have their whole key. A point read decodes the rows from the last such one.
+pub(super) const RESTART_ROWS: u8 = 8;
+const TABLE_VERSION: u8 = 3;
+/// The release of `lsm-tree` whose files ours are like.
+pub(crate) const LIBRARY_VERSION: &str = "3.1.10";
+
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Properties {
+    pub id: u64,
+    pub first_key: Bytes,
+    pub last_key: Bytes,
+    pub rows: u64,
+    pub deletions: u64,
+    pub blocks: u64,
+    pub seqno_min: u64,
+    pub seqno_max: u64,
+    /// Of its blocks, in the file and before compression.
+    pub data_bytes: u64,
+    pub plain_bytes: u64,
+    pub is_compressed: bool,
+}
+
+impl Properties {
+    /// The rows of the block. The library needs also those that are the same for all our tables.
+    pub(super) fn rows(&self) -> Vec<InternalValue> {
+        let number = |n: u64| n.to_le_bytes().to_vec();
+        let all = [
+            ("block_count#data", number(self.blocks)),
+            ("block_count#filter", number(1)),
+            ("block_count#index", number(1)),
+            ("checksum_type", vec![0]),
+            ("compression#data", vec![self.is_compressed.into()]),
+            ("compression#index", vec![0]),
+            ("crate_version", LIBRARY_VERSION.into()),
+            ("created_at", vec![0; 16]),
+            ("file_size", number(self.data_bytes)),
+            ("filter_hash_type", vec![0]),
+            ("item_count", number(self.rows)),
+            ("key#max", self.last_key.to_vec()),
+            ("key#min", self.first_key.to_vec()),
+            ("restart_interval#data", vec![RESTART_ROWS]),
+            ("restart_interval#index", vec![1]),
+            ("seqno#max", number(self.seqno_max)),
+            ("seqno#min", number(self.seqno_min)),
+            ("table_id", number(self.id)),
+            ("table_version", vec![TABLE_VERSION]),
+            ("tombstone_count", number(self.deletions)),
+            ("user_data_size", number(self.plain_bytes)),
+            ("weak_tombstone_count", number(0)),
+            ("weak_tombstone_reclaimable", number(0)),
+        ];
+        all.map(|(name, value)| InternalValue::from_components(name, value, 0, ValueType::Value)).into()
+    }
+
+    /// `None`: a value is missing, or is one that no release has written.
+    pub(super) fn of(block: &DataBlock) -> Option<Properties> {
+        let get = |name: &str| block.point_read(name.as_bytes(), SeqNo::MAX).map(|row| row.value);
+        let number = |name| Some(u64::from_le_bytes(get(name)?[..].try_into().ok()?));
+        let byte = |name| get(name)?.first().copied();
+        // A copy, so that the block can go.
+        let key = |name| get(name).map(|key| Bytes::copy_from_slice(&key));
+        let fixed =
+            [("table_version", TABLE_VERSION), ("compression#index", 0), ("restart_interval#index", 1)];
+        fixed.into_iter().all(|(name, value)| byte(name) == Some(value)).then_some(())?;
+        Some(Properties {
+            id: number("table_id")?,
+            first_key: key("key#min")?,
+            last_key: key("key#max")?,
+            rows: number("item_count").filter(|rows| *rows > 0)?,
+            deletions: number("tombstone_count")?,
+            blocks: number("block_count#data")?,
+            seqno_min: number("seqno#min")?,
+            seqno_max: number("seqno#max")?,
+            data_bytes: number("file_size")?,
+            plain_bytes: number("user_data_size")?,
+            is_compressed: byte("compression#data").filter(|kind| *kind <= 1)? == 1,
+        })
+    }
+}
