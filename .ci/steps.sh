@@ -58,6 +58,7 @@ table() {
   row upgrade-to-tls 90 binary upgrade_to_tls
   row upgrade-under-load 90 binary upgrade_under_load "$version_2"
   row upgrade-under-load-3 90 binary upgrade_under_load "$version_3"
+  row levels-of-3 120 binary levels_of_version_3
 
   row etcd 20 binary against_etcd --nodes 3 --seed "$seed" --requests $((20000 * factor))
   row etcd-clients 30 binary etcd_clients
@@ -290,6 +291,11 @@ upgrade_to_tls() {
   use_release "$version_2"
   use_python
   OLD_BIN=$ISOCHRONE_BEFORE compat/upgrade.sh
+}
+
+levels_of_version_3() {
+  use_release "$version_3"
+  judge endurance/levels
 }
 
 upgrade_under_load() {
