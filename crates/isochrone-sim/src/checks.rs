@@ -289,7 +289,8 @@ impl Checks {
 
     /// What costs most: replicas that applied the same entries have the same rows and records.
     pub(crate) fn look_at_contents(&mut self, nodes: &[Arc<Node>]) -> Result<(), Found> {
-        for node in nodes {
+        // A failed engine may have refused the batch of entries that count as applied. Its node is about to end.
+        for node in nodes.iter().filter(|node| node.engine.stats().poisoned.is_none()) {
             let records = record_hashes(node);
             for meta in node.local.shards().list() {
                 self.contents(node, &meta, records.get(&meta.shard).copied().unwrap_or_default())?;

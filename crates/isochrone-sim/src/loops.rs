@@ -253,8 +253,8 @@ impl Shared {
             sleep(TICK).await;
             self.engine.tree().tick();
             let stats = self.engine.tree().stats();
-            let trouble = stats.damage.or(stats.poisoned).filter(|_| disk.failed().is_none());
-            assert!(trouble.is_none(), "the storage engine fails on a sound disk: {trouble:?}");
+            let fault = stats.damage.or(stats.poisoned).filter(|_| disk.failed().is_none());
+            assert!(fault.is_none(), "the storage engine fails on a sound disk: {fault:?}");
             self.world
                 .note("engine", &[self.node.id.0.into(), stats.flushes, stats.compactions, stats.levels]);
         }

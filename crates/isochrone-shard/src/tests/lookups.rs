@@ -68,7 +68,7 @@ fn what_is_prepared_uncertain_elsewhere_or_too_large_is_left_out() {
 }
 
 #[test]
-fn rd3_rows_follow_their_entries_unless_they_are_prepared_or_elsewhere() {
+fn rd3_rows_follow_their_entries_unless_they_are_prepared() {
     let w = World::new();
     for (txn, (key, value)) in
         (1..).zip([("a", "1"), ("b1", "2"), ("b2", "3"), ("b3", "4"), ("c1", "x"), ("c2", "y")])
@@ -85,7 +85,7 @@ fn rd3_rows_follow_their_entries_unless_they_are_prepared_or_elsewhere() {
         Vec::from_iter(answers.rows.into_iter().skip(2).map(|row| row.map(|row| row.map(|seen| seen.value))))
     };
     assert_eq!(rows_in("c"), [Some(Some("x".into())), Some(Some("y".into())), None, Some(None)]);
-    assert!(rows_in("z").iter().all(Option::is_none));
+    assert_eq!(rows_in("z"), vec![Some(None); 4], "they lie in another shard of this node");
 }
 
 #[test]

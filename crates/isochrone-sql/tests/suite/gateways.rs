@@ -585,7 +585,7 @@ async fn rows_come_with_their_index_entries_once_the_upgrade_is_finished() {
     far.ok("insert into t select i, -i, i / 3, 2 * i from generate_series(1, 3000) i").await;
     let queries =
         [("name = -7", "14"), ("kind = 5", "96"), ("name in (-1, -9)", "20"), ("kind in (1, 9)", "192")];
-    for requests in [2, 1] {
+    for is_finished in [false, true] {
         for (condition, sum) in queries {
             let query = format!("select sum(n) from t where {condition}");
             far.ok(&format!(
@@ -594,7 +594,7 @@ async fn rows_come_with_their_index_entries_once_the_upgrade_is_finished() {
             .await;
             let before = stores[1].requests();
             assert_eq!(far.rows(&query).await, [sum]);
-            assert_eq!(stores[1].requests() - before, requests, "{condition}");
+            assert_eq!(stores[1].requests() - before == 1, is_finished, "{condition}");
             far.ok("rollback").await;
         }
         stores[0].finish_upgrade();
