@@ -18,6 +18,8 @@ pub(crate) const LEASE: u64 = u64::MAX - 2;
 pub(crate) const IDLE: u64 = u64::MAX - 3;
 pub(crate) const APPLIED: u64 = u64::MAX - 4;
 pub(crate) const READ_LEASES: u64 = u64::MAX - 5;
+/// A request has begun to wait for a large staged piece.
+pub(crate) const AWAITED_BODY: u64 = u64::MAX - 6;
 
 /// What stands in the way of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,9 +111,8 @@ impl Inner {
             Some(PendingWrite::InFlight(_)) => (None, Obstacle::InFlight),
             None => (None, Obstacle::Copy),
         };
-        let hash = by
-            .and_then(PendingWrite::with_keys_in_body)
-            .map_or(hash, |p| piece_hash(p.piece.txn, p.piece.piece));
+        let large = by.and_then(PendingWrite::with_keys_in_body).inspect(|_| self.wake(AWAITED_BODY));
+        let hash = large.map_or(hash, |p| piece_hash(p.piece.txn, p.piece.piece));
         Blocked { gone: self.wait(hash), suspect, what }
     }
 

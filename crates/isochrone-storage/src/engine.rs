@@ -14,7 +14,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use isochrone_base::memory::Budget;
-use isochrone_base::{Backpressure, Bytes, ClusterVersion, KeyRange, Timestamp};
+use isochrone_base::{Backpressure, Bytes, ClusterVersion, Event, KeyRange, Timestamp};
 
 pub use isochrone_lsm::Stats as EngineStats;
 
@@ -130,6 +130,12 @@ pub trait Engine: Reader {
     /// What bulk writes should do, well before [`Engine::write`] makes all writes wait.
     fn backpressure(&self) -> Backpressure {
         Backpressure::None
+    }
+
+    /// It is notified when [`Engine::backpressure`] may have fallen.
+    fn relief(&self) -> &Event {
+        static NEVER: Event = Event::new();
+        &NEVER
     }
 
     /// Waits as [`Engine::backpressure`] asks, for a bulk writer that has a thread of its own.

@@ -139,6 +139,10 @@ impl Engine for LsmEngine {
         self.tree.backpressure()
     }
 
+    fn relief(&self) -> &isochrone_base::Event {
+        self.tree().relief()
+    }
+
     fn wait_for_compaction(&self) {
         self.tree.wait_for_compaction();
     }

@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
 use isochrone_base::sync::{lock, read, write};
-use isochrone_base::{Backpressure, Bytes, Key, KeyRange};
+use isochrone_base::{Backpressure, Bytes, Event, Key, KeyRange};
 
 use self::schedule::Schedule;
 pub use self::snapshot::Snapshot;
@@ -59,6 +59,7 @@ pub struct Tree {
     depth: AtomicUsize,
     backpressure: AtomicU64,
     least_backpressure: AtomicU64,
+    relief: Event,
     snapshots: AtomicU64,
     /// There may be a step to take.
     pub(crate) flush_work: Signal,
@@ -112,6 +113,7 @@ impl Tree {
             depth: version.depth.into(),
             backpressure: pressure::encode(levels::backpressure(&version, &files.config)).into(),
             least_backpressure: 0.into(),
+            relief: Event::new(),
             snapshots: 0.into(),
             flush_work: Signal::default(),
             compaction_work: Signal::default(),
@@ -270,6 +272,12 @@ impl Tree {
     /// Lets [`Tree::backpressure`] report at least this, as if compaction were behind. It serves the simulator.
     pub fn pretend_backpressure(&self, least: Backpressure) {
         self.least_backpressure.store(pressure::encode(least), Ordering::Release);
+        self.relief.notify();
+    }
+
+    /// It is notified when [`Tree::backpressure`] may have fallen.
+    pub fn relief(&self) -> &Event {
+        &self.relief
     }
 
     /// About the bytes that the keys of a range take.

@@ -167,7 +167,11 @@ impl Tree {
         edit.removed.iter().for_each(|table| table.file.keep(added().any(|moved| moved.id() == table.id())));
         self.depth.store(version.depth, Ordering::Release);
         let backpressure = levels::backpressure(&version, &self.files.config);
-        self.backpressure.store(pressure::encode(backpressure), Ordering::Release);
+        if pressure::decode(self.backpressure.swap(pressure::encode(backpressure), Ordering::AcqRel))
+            > backpressure
+        {
+            self.relief().notify();
+        }
         self.change_view(|view: &mut View| {
             view.memtables.truncate(if edit.tombstones.is_some() { 1 } else { 2 });
             view.version = version;
@@ -184,6 +188,7 @@ impl Tree {
         // What the job has written may have filled the disk.
         self.compaction_work.notify();
         self.progress.notify();
+        self.relief().notify();
         None
     }
 
