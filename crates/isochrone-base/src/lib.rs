@@ -31,6 +31,7 @@ pub mod memory_usage;
 pub mod ordered;
 pub mod range;
 mod range_set;
+pub mod row;
 pub mod sync;
 pub mod task;
 pub mod timestamp;

@@ -115,6 +115,8 @@ pub const RANGE_SETS: u32 = 4;
 pub const READ_GRANTS: u32 = 4;
 /// One request reads entries of an index, and the rows that they lead to.
 pub const INDEX_LOOKUPS: u32 = 4;
+/// Large columns lie apart from their rows, and reads and writes may omit them.
+pub const LARGE_COLUMNS: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

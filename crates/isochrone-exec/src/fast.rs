@@ -224,6 +224,7 @@ pub(crate) async fn run(
             }
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
+            targets::omit_unused(&u.writer, &u.input, &mut x);
             let found = row_locks::lock_by_key(&key, scan, &mut x).await?;
             x.count_read(scan, 1, found.is_some().into());
             let Some(value) = found else {
@@ -244,7 +245,9 @@ pub(crate) async fn run(
                     new[*at] = eval(e, row, &cx)?;
                 }
             }
-            dml::check_row(&u.writer, &u.checks, &mut new, &x)?;
+            if let Err(error) = dml::check_row(&u.writer, &u.checks, &mut new, &x) {
+                return Err(Box::pin(targets::rejection(u, new, error, &mut x)).await);
+            }
             let old: Vec<Datum> = if u.indexes.is_empty() && !x.needs_old_row(&u.writer) {
                 Vec::new()
             } else {
@@ -273,6 +276,7 @@ pub(crate) async fn run(
             };
             x.check_cancel()?;
             let Some(key) = key_of(scan, &x)? else { return Ok(None) };
+            targets::omit_unused(&d.writer, &d.input, &mut x);
             let found = row_locks::lock_by_key(&key, scan, &mut x).await?;
             x.count_read(scan, 1, found.is_some().into());
             let Some(value) = found else { return done(0) };

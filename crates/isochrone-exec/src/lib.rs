@@ -50,6 +50,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use isochrone_base::Value;
 use isochrone_base::memory::Account;
+use isochrone_base::row::ColumnSet;
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::{BoxFuture, KvStore, Lock};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
@@ -120,6 +121,8 @@ pub(crate) struct State {
     demand: usize,
     /// The scan of the running change locks its rows ([`writes::dml::locks_while_reading`]).
     scan_locks: bool,
+    /// What the running change reads of its rows ([`writes::targets::omit_unused`]).
+    target_columns: ColumnSet,
 }
 
 impl State {
@@ -143,6 +146,7 @@ impl State {
             spilled: 0,
             demand: operators::demand::ALL,
             scan_locks: false,
+            target_columns: ColumnSet::ALL,
         }
     }
 

@@ -3,6 +3,7 @@
 //! This crate does not know how rows are encoded. A reader names its columns as bits, and gives a function
 //! that says in which bits two versions of a row differ.
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{KeyRange, Timestamp, bank};
 
 use crate::key_map::KeyMap;
@@ -26,6 +27,11 @@ impl Columns {
     /// All readers of one key must give the same function.
     pub const fn new(bits: u64, differences: fn(&[u8], &[u8]) -> u64) -> Columns {
         Columns { bits, differences }
+    }
+
+    /// A read may omit large columns that are not among these.
+    pub fn set(&self) -> ColumnSet {
+        ColumnSet(self.bits)
     }
 
     /// Do two versions of a row look the same to this reader?

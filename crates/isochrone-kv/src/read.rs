@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
 use crate::{Columns, Lock};
@@ -19,6 +20,9 @@ pub enum Read {
     /// As UPDATE, DELETE and SELECT FOR UPDATE do. It differs from `LockKey` below SERIALIZABLE: a row that
     /// the snapshot lacks is not waited for, and an absent row is not kept locked.
     LockRow(Lock),
+    /// As `LockRow`, but large columns other than these may be omitted. The caller may write such a partial row
+    /// back, under the same key.
+    LockColumns(Lock, ColumnSet),
     /// As `LockRow`, but it waits neither for the lock nor for a prepared write of the row. Then it is
     /// [`Error::LockTimeout`], and nothing happened. An absent row is not kept locked at any level.
     TryLockRow(Lock),
@@ -32,8 +36,8 @@ pub enum Read {
 pub enum Validate {
     /// The whole rows, and the gaps between them.
     Rows,
-    /// The caller uses only these columns. At SERIALIZABLE, changes of the others are no conflict (R45),
-    /// unless the transaction then writes the row without reading all of it.
+    /// The caller uses only these columns, and large other ones may be omitted. At SERIALIZABLE, changes of the
+    /// others are no conflict (R45), unless the transaction then writes the row without locking it.
     Columns(Columns),
     /// Nothing, at any level: the read is a peek, as that of SKIP LOCKED before it locks.
     Nothing,
@@ -50,6 +54,12 @@ impl Validate {
     #[inline]
     pub fn columns(self) -> Option<Columns> {
         if let Validate::Columns(columns) = self { Some(columns) } else { None }
+    }
+
+    /// The columns that the answer must have.
+    #[inline]
+    pub fn column_set(self) -> ColumnSet {
+        self.columns().map_or(ColumnSet::ALL, |columns| columns.set())
     }
 }
 
@@ -88,6 +98,8 @@ pub struct BatchRead<'a> {
     /// They are entries of a secondary index, whose rows will be read too. The key of such a row is this prefix
     /// and the entry's value.
     pub table: Option<&'a [u8]>,
+    /// What will be read of the rows.
+    pub columns: ColumnSet,
 }
 
 impl<'a> BatchRead<'a> {
@@ -99,12 +111,13 @@ impl<'a> BatchRead<'a> {
             ranges: &[],
             options: ScanOptions { reverse: false, rows_max: 1 },
             table: None,
+            columns: ColumnSet::ALL,
         }
     }
 
     /// Keys and ranges, without locks.
     pub fn unlocked(keys: &'a [Key], ranges: &'a [KeyRange], options: ScanOptions) -> BatchRead<'a> {
-        BatchRead { keys: keys.into(), lock: Lock::None, ranges, options, table: None }
+        BatchRead { ranges, options, ..BatchRead::keys(keys, Lock::None) }
     }
 }
 
@@ -150,12 +163,14 @@ pub struct ReadAs {
     /// The serving node's clock was at or below this at some moment after the transaction began, which
     /// narrows the window (OB2). [`Timestamp::MIN`]: that is not known.
     pub observed: Timestamp,
+    /// Rows may come without large columns that are not among these (LC1).
+    pub columns: ColumnSet,
 }
 
 impl ReadAs {
     /// A read without an uncertainty window.
     pub fn exactly(txn: TxnId, ts: Timestamp) -> ReadAs {
-        ReadAs { txn, ts, uncertain_to: ts, observed: Timestamp::MIN }
+        ReadAs { txn, ts, uncertain_to: ts, observed: Timestamp::MIN, columns: ColumnSet::ALL }
     }
 }
 

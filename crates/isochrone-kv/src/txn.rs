@@ -52,7 +52,8 @@ pub enum Claim {
 /// What [`KvTxn::write`] buffers for a key. A value of `None` deletes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
-    /// If the transaction has read the key before, by itself or in a scan, the first committer wins.
+    /// If the transaction has read the key before, by itself or in a scan, the first committer wins. The
+    /// value may be a partial row only if [`Read::LockColumns`] has given one.
     Value(Option<Value>),
     /// The key belongs to a row which the transaction has locked or claimed, as an index entry does. Below
     /// SERIALIZABLE, what was read of the key before does not count.

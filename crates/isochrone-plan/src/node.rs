@@ -179,6 +179,8 @@ pub struct Scan {
     pub peek: bool,
     /// Decodes rows.
     pub reader: TableReader,
+    /// It is the input of an UPDATE or DELETE that uses only these of its columns, and may do without the others.
+    pub used: Option<isochrone_kv::Columns>,
     /// The same in two steps: the columns of the filter, then the others.
     pub stages: Option<[TableReader; 2]>,
     /// What one opening is expected to cost.

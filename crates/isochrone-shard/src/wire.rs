@@ -16,6 +16,7 @@ mod response;
 use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, Key, KeyRange, PieceNo, Timestamp, TxnId, Value};
 use isochrone_kv::ScanOptions;
 
@@ -33,6 +34,8 @@ pub const VERSION: u8 = 1;
 pub const VERSION_STAGED: u8 = 2;
 /// Version of the forms that cluster version 3 has added.
 pub const VERSION_OBSERVED: u8 = 3;
+/// That of reads which name their columns, from cluster version 4. The number before it is that of grants.
+const VERSION_COLUMNS: u8 = 5;
 
 /// A call of [`ShardClient`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -271,15 +274,19 @@ fn put_who(out: &mut Vec<u8>, who: ReadAs) {
     put_txn(out, who.txn);
     put_ts(out, who.ts);
     put_ts(out, who.uncertain_to);
-    if out[0] == VERSION_OBSERVED {
+    if out[0] >= VERSION_OBSERVED {
         put_ts(out, who.observed);
+    }
+    if out[0] == VERSION_COLUMNS {
+        put_u64(out, who.columns.0);
     }
 }
 
 fn take_who(r: &mut Reader, version: u8) -> Result<ReadAs, DecodeError> {
     let (txn, ts, uncertain_to) = (r.txn()?, r.ts()?, r.ts()?);
-    let observed = if version == VERSION_OBSERVED { r.ts()? } else { Timestamp::MIN };
-    Ok(ReadAs { txn, ts, uncertain_to, observed })
+    let observed = if version >= VERSION_OBSERVED { r.ts()? } else { Timestamp::MIN };
+    let columns = if version == VERSION_COLUMNS { ColumnSet(r.u64()?) } else { ColumnSet::ALL };
+    Ok(ReadAs { txn, ts, uncertain_to, observed, columns })
 }
 
 fn put_lookups(out: &mut Vec<u8>, lookups: &Lookups) {
@@ -391,7 +398,7 @@ fn take_piece(r: &mut Reader) -> Result<Piece, DecodeError> {
 fn begin(bytes: Bytes) -> Result<(u8, u8, Reader), DecodeError> {
     let mut r = Reader::new(bytes);
     let version = r.u8()?;
-    if !matches!(version, VERSION | VERSION_STAGED | VERSION_OBSERVED) {
+    if !matches!(version, VERSION | VERSION_STAGED | VERSION_OBSERVED | VERSION_COLUMNS) {
         return Err(DecodeError::Invalid("version of a shard request or answer"));
     }
     Ok((version, r.u8()?, r))
@@ -405,6 +412,15 @@ impl Request {
     /// The lowest version of the encoding that has it.
     fn version(&self) -> u8 {
         match self {
+            Request::Get { who, .. }
+            | Request::Scan { who, .. }
+            | Request::Compute(who, ..)
+            | Request::LookUp(who, _)
+            | Request::LockIf { who, .. }
+                if who.columns != ColumnSet::ALL =>
+            {
+                VERSION_COLUMNS
+            }
             Request::Get { who, .. } | Request::Scan { who, .. } | Request::Compute(who, ..)
                 if who.observed != Timestamp::MIN =>
             {

@@ -319,6 +319,8 @@ pub enum Workload {
     Indexes,
     /// Advisory locks are taken and released.
     Advisory,
+    /// Counters are changed beside large columns.
+    Documents,
 }
 
 impl Workload {
@@ -335,6 +337,7 @@ impl Workload {
         (Workload::Topics, "topics"),
         (Workload::Indexes, "indexes"),
         (Workload::Advisory, "advisory"),
+        (Workload::Documents, "documents"),
     ];
 
     /// Its name on the command line.
@@ -600,6 +603,7 @@ impl Options {
             | Workload::Keys
             | Workload::Topics
             | Workload::Advisory
+            | Workload::Documents
             | Workload::Indexes => SplitMix64::split(seed, w.name()).below(3) == 0,
             _ => random.below(2) == 0,
         });

@@ -10,6 +10,7 @@ use isochrone_lsm::Batch;
 pub struct WriteBatch {
     pub(crate) rows: Batch,
     keeps_whole: bool,
+    pub(crate) divides_rows: bool,
     pub(crate) writer: u64,
 }
 
@@ -22,6 +23,11 @@ impl WriteBatch {
     /// From here on large values and records are written whole, into one row, as clusters of version 1 have them.
     pub fn keep_whole(&mut self, yes: bool) {
         self.keeps_whole = yes;
+    }
+
+    /// From here on the large columns of rows go apart, as from [`isochrone_base::version::LARGE_COLUMNS`] on.
+    pub fn divide_rows(&mut self, yes: bool) {
+        self.divides_rows = yes;
     }
 
     /// From here on versions name this transaction as their writer, by the first half of its id.

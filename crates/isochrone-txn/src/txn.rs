@@ -57,6 +57,7 @@ mod locking;
 mod locks;
 mod lost_locks;
 mod older;
+mod partial_rows;
 mod pushdown;
 mod reading;
 mod requests;
@@ -66,6 +67,7 @@ mod writes;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Timestamp, bank};
 use isochrone_kv::{self as kv, Columns, Error, KvTxn, TxnOptions};
 use isochrone_shard::api::{self, ReadAs, ReadSpan};
@@ -94,6 +96,8 @@ struct Txn {
     locks: Locks,
     index_checks: IndexChecks,
     failure: Failure,
+    /// What the running request wants of its rows.
+    columns: ColumnSet,
     /// Of a block that may have to queue.
     permits: Option<Permits>,
     /// X7.
@@ -121,6 +125,7 @@ impl Coordinator {
             locks: Locks::default(),
             index_checks: IndexChecks::new(snapshot.ts()),
             failure: Failure::permanent(error),
+            columns: ColumnSet::ALL,
             permits: queues.then(|| Permits::new(self.clone(), cx.id)),
             memory: cx.new_account(),
             snapshot,
@@ -132,6 +137,11 @@ impl Coordinator {
 impl Txn {
     fn at_snapshot(&self) -> ReadAs {
         self.snapshot.who(&self.cx)
+    }
+
+    /// The same for the rows that the running request answers with.
+    fn reader(&self) -> ReadAs {
+        ReadAs { columns: self.columns, ..self.at_snapshot() }
     }
 
     /// A read-only transaction writes and locks nothing, and without a window its timestamp never moves (R8):
@@ -156,6 +166,7 @@ impl Txn {
     }
 
     async fn start(&mut self) -> Result<(), Error> {
+        self.columns = ColumnSet::ALL;
         self.fold_abandoned();
         self.snapshot.mark_used();
         self.failure.check()?;

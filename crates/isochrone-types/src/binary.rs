@@ -271,6 +271,7 @@ pub fn write_binary(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec
     let from = out.len();
     match datum {
         Datum::Null => {}
+        Datum::Omitted => return Err(Error::internal("a column that was not read is to be sent")),
         Datum::Bool(b) => out.push(*b as u8),
         Datum::Int2(v) => out.extend_from_slice(&v.to_be_bytes()),
         Datum::Int4(v) => out.extend_from_slice(&v.to_be_bytes()),

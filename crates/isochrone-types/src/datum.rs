@@ -103,6 +103,9 @@ pub enum Datum {
     Packed(Packed, Arc<[u8]>),
     /// a range, a multirange
     Ranges(Arc<crate::containers::range::Ranges>),
+    /// A large value of any type, which was not read because the statement does not use it. It is not NULL, and
+    /// only a row can be encoded with it ([`isochrone_base::row`]).
+    Omitted,
 }
 
 impl Datum {
@@ -183,7 +186,7 @@ impl Datum {
     /// The type that the variant stands for (`text` for every string, `oid` for every oid); `unknown` for NULL.
     pub fn natural_type(&self) -> Type {
         match self {
-            Datum::Null => Type::Unknown,
+            Datum::Null | Datum::Omitted => Type::Unknown,
             Datum::Bool(_) => Type::Bool,
             Datum::Int2(_) => Type::Int2,
             Datum::Int4(_) => Type::Int4,
@@ -281,6 +284,7 @@ impl Datum {
             Datum::Ranges(_) => 21,
             Datum::Bits(_) => 22,
             Datum::Packed(..) => 23,
+            Datum::Omitted => 24,
             Datum::Null => u8::MAX,
         }
     }
@@ -409,7 +413,7 @@ fn is_written_alike(pair: (&Datum, &Datum)) -> bool {
 /// and across float widths.
 pub fn hash(d: &Datum, h: &mut impl Hasher) {
     match d {
-        Datum::Null => h.write_u8(0xff),
+        Datum::Null | Datum::Omitted => h.write_u8(0xff),
         Datum::Bool(v) => h.write_u8(*v as u8),
         Datum::Int2(v) => h.write_i64(*v as i64),
         Datum::Int4(v) => h.write_i64(*v as i64),

@@ -32,7 +32,7 @@ pub fn misfit(datum: &Datum, ty: &Type) -> Option<Misfit> {
     let range = |ok: bool| (!ok).then_some(Misfit::Range);
     let modifier = |ok: bool| (!ok).then_some(Misfit::Modifier);
     match (datum, ty) {
-        (Datum::Null, _)
+        (Datum::Null | Datum::Omitted, _)
         | (Datum::Bool(_), Type::Bool)
         | (Datum::Int2(_), Type::Int2)
         | (Datum::Int4(_), Type::Int4)

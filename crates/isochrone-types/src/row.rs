@@ -1,7 +1,4 @@
-//! The encoding of a row's columns.
-//!
-//!     row    = version (1) column...                 columns by ascending id
-//!     column = id (varint) tag (1 byte) payload      the tag says the kind of value, and with it the length
+//! The encoding of a row's columns, which [`isochrone_base::row`] frames.
 //!
 //! Columns carry their id, so ADD and DROP COLUMN rewrite nothing: an id that is not there is absent (the caller
 //! supplies the default of that time), an id that nobody wants is skipped. Values carry their kind and need no schema
@@ -13,48 +10,10 @@ use crate::containers::array::Dimension;
 use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
+pub(crate) use isochrone_base::row::tag;
+use isochrone_base::row::{ColumnSet, PARTIAL, WHOLE, value_length};
 use isochrone_base::varint;
 use isochrone_kv::Columns;
-
-pub(crate) const VERSION: u8 = 1;
-
-pub(crate) mod tag {
-    pub const NULL: u8 = 0;
-    pub const FALSE: u8 = 1;
-    pub const TRUE: u8 = 2;
-    pub const INT2: u8 = 3;
-    pub const INT4: u8 = 4;
-    pub const INT8: u8 = 5;
-    pub const FLOAT4: u8 = 6;
-    pub const FLOAT8: u8 = 7;
-    /// scale, zigzag mantissa
-    pub const NUMERIC: u8 = 8;
-    /// length, then the text form
-    pub const NUMERIC_BIG: u8 = 9;
-    pub const TEXT: u8 = 10;
-    pub const BPCHAR: u8 = 11;
-    pub const BYTES: u8 = 12;
-    pub const DATE: u8 = 13;
-    pub const TIME: u8 = 14;
-    pub const TIMESTAMP: u8 = 15;
-    pub const TIMESTAMPTZ: u8 = 16;
-    pub const INTERVAL: u8 = 17;
-    pub const UUID: u8 = 18;
-    pub const OID: u8 = 19;
-    /// length, then: oid of the element type, elements as tag and payload
-    pub const ARRAY: u8 = 20;
-    /// as ARRAY, with the number of dimensions and the lower bound and length of each behind the oid
-    pub const SHAPED_ARRAY: u8 = 21;
-    pub const JSON: u8 = 22;
-    pub const JSONB: u8 = 23;
-    pub const CITEXT: u8 = 24;
-    /// length, then: oid of the type, the value as in a key
-    pub const AS_KEY: u8 = 25;
-    /// length, then: oid of the type, the fields of a row or the parts of a range as tag and payload
-    pub const PARTS: u8 = 26;
-    /// length, then: oid of the type, its binary form
-    pub const BINARY: u8 = 27;
-}
 
 #[inline]
 pub(crate) fn put_varint(out: &mut Vec<u8>, v: u64) {
@@ -83,6 +42,7 @@ fn put_typed(tag: u8, d: &Datum, out: &mut Vec<u8>, payload: impl FnOnce(&mut Ve
 pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
     match d {
         Datum::Null => out.push(tag::NULL),
+        Datum::Omitted => out.push(tag::OMITTED),
         Datum::Bool(v) => out.push(if *v { tag::TRUE } else { tag::FALSE }),
         Datum::Int2(v) => {
             out.push(tag::INT2);
@@ -194,7 +154,8 @@ pub fn is_storable(d: &Datum) -> bool {
 /// default, and is absent, can be told from NULL).
 pub fn encode_row(columns: &[(u32, &Datum)], out: &mut Vec<u8>) {
     debug_assert!(columns.is_sorted_by(|a, b| a.0 < b.0), "columns are encoded by ascending id");
-    out.push(VERSION);
+    let is_partial = columns.iter().any(|(_, datum)| matches!(datum, Datum::Omitted));
+    out.push(if is_partial { PARTIAL } else { WHOLE });
     for (id, datum) in columns {
         append_column(*id, datum, out);
     }
@@ -360,31 +321,20 @@ fn take_array_value(input: &mut &[u8], shaped: bool) -> Result<Datum> {
 
 #[inline(always)]
 pub(crate) fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
-    let n = match take_array::<1>(input)?[0] {
-        tag::NULL | tag::FALSE | tag::TRUE => 0,
-        tag::INT2 | tag::INT4 | tag::INT8 | tag::DATE => {
-            take_varint(input)?;
-            0
-        }
-        tag::NUMERIC => {
-            take_varint(input)?;
-            take_varint(input)?;
-            0
-        }
-        tag::FLOAT4 | tag::OID => 4,
-        tag::FLOAT8 | tag::TIME | tag::TIMESTAMP | tag::TIMESTAMPTZ => 8,
-        tag::INTERVAL | tag::UUID => 16,
-        tag::TEXT | tag::BPCHAR | tag::BYTES | tag::NUMERIC_BIG | tag::ARRAY..=tag::BINARY => {
-            usize::try_from(take_varint(input)?).map_err(|_| DecodeError::Invalid("length"))?
-        }
-        _ => return Err(DecodeError::Invalid("tag of a value")),
-    };
-    take(input, n).map(|_| ())
+    take(input, value_length(input).ok_or(DecodeError::Invalid("value"))?).map(|_| ())
+}
+
+/// As [`decode_value`], for a column of a row.
+#[inline]
+fn decode_column(input: &mut &[u8]) -> Result<Datum> {
+    let [tag::OMITTED, rest @ ..] = *input else { return decode_value(input) };
+    *input = rest;
+    Ok(Datum::Omitted)
 }
 
 fn take_version(input: &mut &[u8]) -> Result<(), DecodeError> {
     match take_array::<1>(input)? {
-        [VERSION] => Ok(()),
+        [WHOLE | PARTIAL] => Ok(()),
         _ => Err(DecodeError::Invalid("row version")),
     }
 }
@@ -408,7 +358,7 @@ pub fn decode_row_or(
     for &(id, at) in wanted {
         match seek_column(&mut input, id)? {
             Some(mut value) => {
-                into[at] = decode_value(&mut value)?;
+                into[at] = decode_column(&mut value)?;
                 input = value;
             }
             None if let Some(default) = defaults.get(at) => into[at] = default.clone(),
@@ -435,16 +385,9 @@ pub(crate) fn seek_column<'a>(input: &mut &'a [u8], id: u32) -> Result<Option<&'
 
 /// The columns with these ids, for a transaction that validates by column (R45).
 pub fn column_set(ids: impl IntoIterator<Item = u32>) -> Columns {
-    let bits = ids.into_iter().fold(0, |bits, id| bits | column_bit(id.into()));
+    let ColumnSet(bits) = ColumnSet::of(ids.into_iter().map(u64::from));
     // Bytes that are no row differ in every column.
     Columns::new(bits, |old, new| differences(old, new).unwrap_or(u64::MAX))
-}
-
-/// Columns whose ids are a multiple of 63 apart share a bit. The last bit is for ids that no user's column
-/// has, as that of the row's stamp, which every update changes.
-fn column_bit(id: u64) -> u64 {
-    const RESERVED_IDS: u64 = 1 << 20;
-    1 << if id < RESERVED_IDS { id % 63 } else { 63 }
 }
 
 /// The bits of the columns whose bytes differ, or that only one of the rows has.
@@ -463,7 +406,7 @@ fn differences<'r>(mut old: &'r [u8], mut new: &'r [u8]) -> Result<u64, DecodeEr
     let (mut a, mut b, mut bits) = (next(&mut old)?, next(&mut new)?, 0);
     while let Some(id) = a.iter().chain(&b).map(|(id, _)| *id).min() {
         if a != b {
-            bits |= column_bit(id);
+            bits |= ColumnSet::of([id]).0;
         }
         for (column, rest) in [(&mut a, &mut old), (&mut b, &mut new)] {
             if column.is_some_and(|(at, _)| at == id) {
@@ -481,7 +424,7 @@ pub fn decode_row_all(bytes: &[u8]) -> Result<Vec<(u32, Datum)>> {
     let mut out = Vec::new();
     while !input.is_empty() {
         let id = u32::try_from(take_varint(&mut input)?).map_err(|_| invalid("column id"))?;
-        out.push((id, decode_value(&mut input)?));
+        out.push((id, decode_column(&mut input)?));
     }
     Ok(out)
 }
@@ -503,7 +446,7 @@ mod tests {
             ids in proptest::collection::vec(1u32..7, 0..3),
         ) {
             let [old, new] = rows.each_ref().map(|row| {
-                let mut bytes = vec![VERSION];
+                let mut bytes = vec![WHOLE];
                 row.iter().for_each(|(id, n)| append_column(*id, &Datum::Int4(*n), &mut bytes));
                 bytes
             });
@@ -542,7 +485,7 @@ mod tests {
         #[test]
         fn a_truncated_value_or_an_unknown_version_is_an_error(
             v in scalar_types().prop_flat_map(value),
-            version in VERSION + 1..,
+            version in WHOLE + 1..,
         ) {
             let refused = |bytes: &[u8]| {
                 decode_row_all(bytes).is_err() && decode_row(bytes, &[(3, 0)], &mut [Datum::Null]).is_err()
@@ -560,7 +503,7 @@ mod tests {
         #[test]
         fn garbage_never_panics(mut b: Vec<u8>) {
             let _ = decode_row_all(&b);
-            b.insert(0, VERSION);
+            b.insert(0, WHOLE);
             let _ = decode_row_all(&b);
             let mut into = [Datum::Null];
             let _ = decode_row(&b, &[(3, 0)], &mut into);

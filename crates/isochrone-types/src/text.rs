@@ -327,6 +327,7 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
         Datum::Text(s) if matches!(ty, Type::InternalChar) => {
             out.extend_from_slice(internal_char::shown(s).as_bytes())
         }
+        Datum::Omitted => out.extend_from_slice(b"..."),
         Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
             out.extend_from_slice(s.as_bytes())
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use isochrone_base::Key;
 use isochrone_base::memory::Account;
+use isochrone_base::row::ColumnSet;
 use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDescriptor};
 use isochrone_catalog::routines::Event;
 use isochrone_catalog::rows::RowCodec;
@@ -476,7 +477,8 @@ async fn lock_child(
     let settings = x.eval.settings;
     let is_child = |row: &[Datum]| Ok::<_, Error>(link.of_child(row, settings)?.as_ref() == Some(lost));
     let found = if x.txn.isolation() == Isolation::ReadCommitted {
-        let locked = lock_found(codec, (&key, lock), |row| is_child(row).unwrap_or(false), x).await?;
+        let locked =
+            lock_found(codec, (&key, lock, ColumnSet::ALL), |row| is_child(row).unwrap_or(false), x).await?;
         locked.map(|locked| (locked.moved_to.unwrap_or(key), locked.row))
     } else {
         // A child that the snapshot lacks is 40001.

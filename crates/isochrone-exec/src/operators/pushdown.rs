@@ -235,7 +235,7 @@ impl Pushdown {
                 return Ok(Next::Scan(None));
             };
             let (rest, end) = (KeyRange::new(&*first.range.start, &*last.range.end), first.range.end.clone());
-            let columns = columns_at(scan, &rest.start);
+            let columns = columns_at(scan, &rest.start, x);
             x.pause(BATCH_WORK).await?;
             match self.first_answer(scan, keys, x).await {
                 Some(answer)

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 
 use isochrone_base::memory::Account;
 use isochrone_base::range::prefix_end;
+use isochrone_base::row::{ColumnSet, is_partial};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_kv::{BatchRead, Columns, Lock, Page, Read, ScanOptions, Validate};
 use isochrone_plan::NodeStats;
@@ -77,10 +78,14 @@ pub(crate) struct ScanRun {
 
 /// What a scan uses of the value under a key (R45). `None`: all of it, since it is an entry of an index.
 ///
-/// A statement sees a scanned row only through the scan's reader. It reads a row again, and whole, when it
-/// locks it.
-pub(crate) fn columns_at(scan: &Scan, key: &[u8]) -> Option<Columns> {
-    key.starts_with(&scan.reader.primary_prefix).then_some(scan.reader.stored)
+/// A statement sees a scanned row only through the scan's reader. When it locks a row, all of it is validated.
+pub(crate) fn columns_at(scan: &Scan, key: &[u8], x: &Exec<'_>) -> Option<Columns> {
+    key.starts_with(&scan.reader.primary_prefix).then(|| columns_of(scan, x))
+}
+
+/// What a scan uses of its table's rows.
+pub(crate) fn columns_of(scan: &Scan, x: &Exec<'_>) -> Columns {
+    scan.used.filter(|_| x.state.target_columns != ColumnSet::ALL).unwrap_or(scan.reader.stored)
 }
 
 /// Some keys of a range.
@@ -91,19 +96,21 @@ pub(crate) async fn read_page(
     x: &mut Exec<'_>,
 ) -> Result<Page, Error> {
     let options = ScanOptions { reverse: scan.reverse, rows_max };
-    x.txn.read_range(range, options, validation(scan, &range.start)).await.map_err(kv_error)
+    let validate = validation(scan, &range.start, x);
+    x.txn.read_range(range, options, validate).await.map_err(kv_error)
 }
 
 /// The value of a key, without a lock.
 pub(crate) async fn read_key(scan: &Scan, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
-    Ok(x.txn.read(key, Read::Unlocked(validation(scan, key))).await.map_err(kv_error)?.value)
+    let validate = validation(scan, key, x);
+    Ok(x.txn.read(key, Read::Unlocked(validate)).await.map_err(kv_error)?.value)
 }
 
-fn validation(scan: &Scan, key: &[u8]) -> Validate {
+fn validation(scan: &Scan, key: &[u8], x: &Exec<'_>) -> Validate {
     if scan.peek {
         Validate::Nothing
     } else {
-        columns_at(scan, key).map_or(Validate::Rows, Validate::Columns)
+        columns_at(scan, key, x).map_or(Validate::Rows, Validate::Columns)
     }
 }
 
@@ -123,7 +130,8 @@ pub(crate) async fn announce(
     if leads_to_rows || keys.len() + ranges.len() > 1 {
         let batch = BatchRead::unlocked(keys, ranges, ScanOptions { reverse: scan.reverse, rows_max });
         let table = leads_to_rows.then_some(&scan.reader.primary_prefix[..]);
-        x.txn.announce(BatchRead { table, ..batch }).await;
+        let columns = if scan.peek { ColumnSet::ALL } else { columns_of(scan, x).set() };
+        x.txn.announce(BatchRead { table, columns, ..batch }).await;
     }
 }
 
@@ -366,7 +374,11 @@ impl ScanRun {
             && !scan.reverse
             && !scan.peek
             && !matches!(x.txn, Host::Detached(..));
+        // A program would read the columns that a change omits.
+        let omits =
+            || scan.used.is_some() && self.rows.as_slice().iter().any(|(key, row)| is_partial(key, row));
         if is_for_shards
+            && !omits()
             && std::mem::take(&mut self.is_within_range)
             && let Some(long) = self.ranges.pop_front()
         {
@@ -438,12 +450,13 @@ impl ScanRun {
         {
             self.announced.0 -= 1;
             let found = match locks && !scan.peek {
-                true => Ok(Box::pin(crate::writes::row_locks::lock_by_key(&key, scan, x)).await?),
+                true => Box::pin(crate::writes::row_locks::lock_by_key(&key, scan, x)).await?,
                 false => {
-                    x.txn.read(&key, Read::Unlocked(validation(scan, &key))).await.map(|found| found.value)
+                    let validate = validation(scan, &key, x);
+                    x.txn.read(&key, Read::Unlocked(validate)).await.map_err(kv_error)?.value
                 }
             };
-            if let Some(value) = found.map_err(kv_error)? {
+            if let Some(value) = found {
                 bytes += value.len();
                 rows.push((key.into(), value));
             }

@@ -8,6 +8,7 @@
 use std::borrow::Borrow;
 use std::collections::VecDeque;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::{check_forms, check_room};
@@ -107,6 +108,7 @@ impl Returned {
 
 /// Runs a changing statement: rows changed, and what RETURNING gives.
 pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+    x.state.target_columns = ColumnSet::ALL;
     if let Some(root @ TableWriter { members: Some(members), .. }) = kind.writer() {
         return crate::writes::hierarchy::run(kind, root, members, x).await;
     }
@@ -363,6 +365,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
     let mut later: Vec<Later> = Vec::new();
+    targets::omit_unused(&p.writer, &p.input, x);
     let is_locked = targets::update_locks_while_reading(p, x);
     x.state.scan_locks = is_locked;
     let mut op = Op::new(&p.input);
@@ -441,6 +444,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     let mut later: Vec<(Key, Vec<Datum>)> = Vec::new();
     let bytes =
         |key: &Key, old: &[Datum]| key.len() + ROW_BYTES + old.iter().map(Datum::memory_bytes).sum::<usize>();
+    targets::omit_unused(&p.writer, &p.input, x);
     let is_locked = p.locked && targets::locks_while_reading(&p.input, x);
     x.state.scan_locks = is_locked;
     let mut op = Op::new(&p.input);

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
@@ -48,6 +49,8 @@ struct Request<'a> {
     table: &'a TableDescriptor,
     lock: Lock,
     wait: LockWait,
+    /// Large other columns may be omitted.
+    columns: ColumnSet,
 }
 
 /// 40001, for a row that another transaction has changed since the snapshot.
@@ -95,11 +98,13 @@ impl Drop for NoWait<'_> {
 /// compares a row with what the statement has read.
 pub(crate) async fn lock_found(
     codec: &RowCodec,
-    (key, lock): (&[u8], Lock),
+    (key, lock, columns): (&[u8], Lock, ColumnSet),
     is_as_found: impl Fn(&[Datum]) -> bool + Send + Sync,
     x: &mut Exec<'_>,
 ) -> Result<Option<Locked>, Error> {
-    Request { table: codec.table(), lock, wait: LockWait::Wait }.lock(codec, key, is_as_found, x).await
+    Request { table: codec.table(), lock, wait: LockWait::Wait, columns }
+        .lock(codec, key, is_as_found, x)
+        .await
 }
 
 impl Request<'_> {
@@ -107,7 +112,7 @@ impl Request<'_> {
     async fn acquire(self, key: &[u8], x: &mut Exec<'_>) -> Result<Option<Found>, Error> {
         let _wait = (self.wait == LockWait::Wait).then(|| x.activity.waits_for(Wait::Row));
         let found = match self.wait {
-            LockWait::Wait => x.txn.read(key, Read::LockRow(self.lock)).await,
+            LockWait::Wait => x.txn.read(key, Read::LockColumns(self.lock, self.columns)).await,
             LockWait::SkipLocked | LockWait::NoWait => x.txn.read(key, Read::TryLockRow(self.lock)).await,
         };
         match (found, self.wait) {
@@ -208,16 +213,16 @@ pub(crate) fn has_same_keys(table: &TableDescriptor, old: &[Datum], new: &[Datum
 /// Locks and reads the row with this key, for a statement that wants no other. Below SERIALIZABLE, a row that
 /// has taken the key since the snapshot does not count.
 pub(crate) async fn lock_by_key(key: &[u8], scan: &Scan, x: &mut Exec<'_>) -> Result<Option<Value>, Error> {
-    let lock = scan.lock;
+    let (lock, columns) = (scan.lock, scan.used.map_or(ColumnSet::ALL, |_| x.state.target_columns));
     let Found { value, is_newer, awaited_deleter } = {
         let _wait = x.activity.waits_for(Wait::Row);
-        x.txn.read(key, Read::LockRow(lock)).await.map_err(kv_error)?
+        x.txn.read(key, Read::LockColumns(lock, columns)).await.map_err(kv_error)?
     };
     if !is_newer || x.txn.isolation() != Isolation::ReadCommitted {
         return Ok(value);
     }
     if awaited_deleter {
-        let request = Request { table: &scan.table, lock, wait: LockWait::Wait };
+        let request = Request { table: &scan.table, lock, wait: LockWait::Wait, columns };
         return match Box::pin(request.follow(key, value, false, x)).await? {
             (Some(moved_to), _) => leave_unwritten(&moved_to, x).map(|()| None),
             (None, value) => Ok(value),
@@ -284,7 +289,7 @@ pub(crate) async fn lock_rows(
         }
         let is_same = |now: &[Datum]| (0..slots.len()).all(|at| slots[at].is_none() || found[at] == now[at]);
         let is_as_found = |now: &[Datum]| is_same(shown(now, &key).as_deref().unwrap_or(now));
-        let request = Request { table: codec.table(), lock: *lock, wait: *wait };
+        let request = Request { table: codec.table(), lock: *lock, wait: *wait, columns: ColumnSet::ALL };
         let Some(locked) = request.lock(codec, &key, is_as_found, x).await? else { return Ok(None) };
         if locked.is_changed {
             is_changed = true;

@@ -10,6 +10,7 @@ use isochrone_plan::UpdatePlan;
 use isochrone_plan::batch::Batch;
 use isochrone_plan::node::{Exprs, Node, NodeOp};
 use isochrone_plan::table::TableWriter;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::Exec;
@@ -57,6 +58,33 @@ pub(crate) fn update_locks_while_reading(p: &UpdatePlan, x: &Exec<'_>) -> bool {
     p.locked && !needs_new_row && locks_while_reading(&p.input, x)
 }
 
+/// From now on the large columns that a change does not use may be [`Datum::Omitted`], unless a slot wants its
+/// rows. The next change of the statement begins with whole rows again.
+pub(crate) fn omit_unused(writer: &TableWriter, input: &Node, x: &mut Exec<'_>) {
+    if let NodeOp::Scan(scan) = &input.op
+        && let Some(used) = scan.used.filter(|_| x.journal(writer).is_none())
+    {
+        x.state.target_columns = used.set();
+    }
+}
+
+/// The error of a new row that has failed its checks. Its detail shows the omitted columns too.
+#[cold]
+pub(crate) async fn rejection(p: &UpdatePlan, mut new: Vec<Datum>, error: Error, x: &mut Exec<'_>) -> Error {
+    if !new.contains(&Datum::Omitted) {
+        return error;
+    }
+    let whole = async {
+        let key = p.writer.rows.key(&new)?;
+        if let Some(value) = x.txn.peek(&key).await.map_err(kv_error)? {
+            let columns = new.iter_mut().zip(p.writer.rows.decode(&key, &value)?);
+            columns.filter(|(new, _)| matches!(new, Datum::Omitted)).for_each(|(new, old)| *new = old);
+        }
+        check_row(&p.writer, &p.checks, &mut new, x)
+    };
+    whole.await.err().unwrap_or(error)
+}
+
 /// May a trigger change the new row once it is computed?
 fn fires_before(p: &UpdatePlan, x: &Exec<'_>) -> bool {
     x.plan.triggers.get(&p.writer.table.oid).into_iter().flatten().any(|(bound, _)| {
@@ -78,8 +106,10 @@ pub(crate) fn update_lock(p: &UpdatePlan, rows: usize, x: &Exec<'_>) -> Option<L
 pub(crate) async fn new_row(p: &UpdatePlan, input: &[Datum], x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
     let mut new = row_of(&p.slots, input);
     x.exprs(&p.values, input).await?.into_iter().zip(&p.set).for_each(|(value, at)| new[*at] = value);
-    if !x.plan.calls || !fires_before(p, x) {
-        check_row(&p.writer, &p.checks, &mut new, x)?;
+    if (!x.plan.calls || !fires_before(p, x))
+        && let Err(error) = check_row(&p.writer, &p.checks, &mut new, x)
+    {
+        return Err(Box::pin(rejection(p, new, error, x)).await);
     }
     Ok(new)
 }
@@ -136,7 +166,7 @@ pub(crate) async fn lock(
     x: &mut Exec<'_>,
 ) -> Result<Option<Locked>, Error> {
     let is_as_found = |row: &[Datum]| slots.iter().zip(row).all(|(s, now)| input[*s] == *now);
-    let locked = lock_found(&writer.rows, (key, mode), is_as_found, x).await?;
+    let locked = lock_found(&writer.rows, (key, mode, x.state.target_columns), is_as_found, x).await?;
     if locked.as_ref().is_none_or(|locked| locked.moved_to.is_none())
         && x.state.written_by_routines.contains(&writer.table.oid)
         && x.written_by_statement(key)?

@@ -21,11 +21,13 @@ pub fn compute(
     range: &KeyRange,
     program: Bytes,
 ) -> Result<Computed, Error> {
+    let program = Program::decode(program);
+    let who = ReadAs { columns: program.as_ref().map_or(who.columns, Program::stored_columns), ..who };
     let computed = local.compute_with(who, range, |rows| {
         let rows = Vec::from_iter(
             rows.iter().map(|(key, value)| (key.get(INDEX_PREFIX_BYTES..).unwrap_or_default(), value)),
         );
-        Program::decode(program)?.run(&rows).map(Bytes::from)
+        program?.run(&rows).map(Bytes::from)
     })?;
     metrics::counter!("isochrone_pushdown_rows_total").increment(computed.rows.into());
     Ok(computed)

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::memory_usage::MemoryUsage;
+use isochrone_base::row::ColumnSet;
 use isochrone_base::sync::{read, write};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, RangeSet, ShardId, Timestamp, TxnId, bank, version};
 use isochrone_clock::Hlc;
@@ -552,9 +553,15 @@ impl ShardClient for Router {
         if self.leads(key) {
             return self.local.lock_and_read(who, key, mode, only_if, wait_max);
         }
-        let ReadAs { txn, ts: read_ts, .. } = who;
+        let ReadAs { txn, ts: read_ts, columns, .. } = who;
         let request = match only_if {
-            LockIf::Always => Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max, reads: true },
+            LockIf::Always if columns == ColumnSet::ALL => {
+                Request::Lock { txn, key: key.to_vec(), mode, read_ts, wait_max, reads: true }
+            }
+            LockIf::Always => {
+                let who = ReadAs { columns, ..ReadAs::exactly(txn, read_ts) };
+                Request::LockIf { who, key: key.to_vec(), mode, only_if, wait_max }
+            }
             _ => Request::LockIf { who, key: key.to_vec(), mode, only_if, wait_max },
         };
         Box::pin(self.ask(key, request, wait_max.saturating_add(ANSWER_WAIT_MAX), |answer| match answer {

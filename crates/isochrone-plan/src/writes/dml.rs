@@ -19,6 +19,7 @@ use crate::rel::Rel;
 use crate::table::TableWriter;
 use crate::writes::cascade::Changes;
 use crate::writes::check::CheckKind;
+use crate::writes::used_columns;
 
 /// Where a column of a new row comes from.
 #[derive(Debug)]
@@ -316,7 +317,9 @@ impl Planner<'_, '_> {
         );
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
         let changed = writer.with_generated(u.set.iter().map(|(p, _)| *p).collect());
-        let input = self.plan(
+        let exprs = u.set.iter().map(|(_, e)| e).chain(u.checks.iter().map(|(_, e)| e)).chain(&u.predicates);
+        let named = used_columns::named(&u.cols, &u.rel, exprs, &u.returning);
+        let mut input = self.plan(
             u.rel,
             Vec::new(),
             &Goal { lock: if table.view.is_some() { Lock::None } else { Lock::Write }, ..Goal::default() },
@@ -337,6 +340,9 @@ impl Planner<'_, '_> {
             None => None,
             Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &input.cols)?),
         };
+        if !moves {
+            used_columns::note(&mut input, named, &writer, &indexes);
+        }
         Ok(UpdatePlan {
             writer,
             input,
@@ -365,7 +371,8 @@ impl Planner<'_, '_> {
         let joined = !is_plain(&d.rel);
         let self_reading =
             subquery_reads(d.predicates.iter().chain(d.returning.iter().flatten().map(|(_, e)| e)), &table);
-        let input = self.plan(
+        let named = used_columns::named(&d.cols, &d.rel, d.predicates.iter(), &d.returning);
+        let mut input = self.plan(
             d.rel,
             Vec::new(),
             &Goal { lock: if table.view.is_some() { Lock::None } else { Lock::Delete }, ..Goal::default() },
@@ -379,6 +386,7 @@ impl Planner<'_, '_> {
         };
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
         self.link(&mut writer, &Changes { deletes: true, ..Changes::default() })?;
+        used_columns::note(&mut input, named, &writer, &Vec::from_iter(1..=writer.indexes.len()));
         Ok(DeletePlan {
             streaming: !joined && !self_reading && driving_scan(&input, d.cols[0]).is_some(),
             writer,

@@ -8,3 +8,4 @@ pub(crate) mod merge;
 pub mod references;
 pub mod revert;
 pub mod triggers;
+mod used_columns;

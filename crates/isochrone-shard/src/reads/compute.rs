@@ -37,7 +37,7 @@ impl LocalShards {
         let mut bodies = Vec::new();
         let mut read = |view: &View, who: ReadAs, part: &KeyRange| {
             let ts = if bank::has("computed-at-another-snapshot") { Timestamp::MAX } else { who.ts };
-            rows = CopiedRows::read(&*view.rows, part, ts).map_err(storage)?;
+            rows = CopiedRows::read(&*view.rows, part, ts, who.columns).map_err(storage)?;
             shard.certain(who, rows.newest_seen)?;
             if rows.next.as_ref() == Some(&part.start) {
                 return Err(declined());

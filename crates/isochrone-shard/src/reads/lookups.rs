@@ -233,7 +233,7 @@ impl Batch<'_> {
         let mut newest = Newest::of(&*view.rows, keys.iter().map(Vec::as_slice));
         let mut rows = Vec::with_capacity(recorded.len());
         for (key, is_recorded) in keys.iter().zip(recorded) {
-            let row = match is_recorded.then(|| newest.version(key)) {
+            let row = match is_recorded.then(|| newest.version(key, self.who.columns)) {
                 None => None,
                 // A scan that has failed would report the other keys as absent.
                 Some(Err(_)) => break,

@@ -143,7 +143,7 @@ impl Shard {
                 Err(step) => return Ok(step.retype()),
             };
             g.meter.count(key, None);
-            let pending = g.pending_write_on(key, who.txn, stops(who)).map(|by| by.row(key));
+            let pending = g.pending_write_on(key, who.txn, stops(who)).map(|by| by.row(key, who.columns));
             if pending.is_some()
                 && let Some(by) = g.pending_write_on(key, who.txn, stops_unless_visible(who))
             {
@@ -264,7 +264,9 @@ impl Shard {
         const RUN_KEYS_MAX: usize = 32_768;
         /// Rows that a page has room for at first: most ranges are short.
         const FIRST_ROWS: usize = 8;
-        let mut rows = mvcc::scan_at(&view.rows, here, who.ts, reverse).skipping_at_most(SKIPS_MAX);
+        let mut rows = mvcc::scan_at(&view.rows, here, who.ts, reverse)
+            .of_columns(who.columns)
+            .skipping_at_most(SKIPS_MAX);
         let mut page = Page { rows: Vec::with_capacity(rows_max.min(FIRST_ROWS)), ..Page::default() };
         let mut bytes = 0;
         while page.rows.len() < rows_max.max(1) && bytes < bytes_max.max(1) {
@@ -380,7 +382,7 @@ pub(crate) fn row_for<R: Reader + ?Sized>(
 ) -> Result<Option<Seen>, Error> {
     let row = |version: Option<mvcc::Version>| version.and_then(|v| Some(Seen { value: v.value?, ts: v.ts }));
     if who.uncertain_to > who.ts {
-        match mvcc::get_newest(reader, key).map_err(storage)? {
+        match mvcc::get_columns_at(reader, key, Timestamp::MAX, who.columns).map_err(storage)? {
             Some(v) if v.ts > who.ts => {
                 if mvcc::changed_in(reader, key, who.ts, who.uncertain_to).map_err(storage)? {
                     return Err(Error::Uncertain(v.ts.min(who.uncertain_to)));
@@ -389,7 +391,7 @@ pub(crate) fn row_for<R: Reader + ?Sized>(
             newest => return Ok(row(newest)),
         }
     }
-    mvcc::get_at(reader, key, who.ts).map(row).map_err(storage)
+    mvcc::get_columns_at(reader, key, who.ts, who.columns).map(row).map_err(storage)
 }
 
 /// The part of a range with which its scan begins, if the shard holds that.

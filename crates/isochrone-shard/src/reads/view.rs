@@ -86,7 +86,8 @@ impl OverlayPiece for PreparedPiece {
         let (c, mut versions) =
             (self.noticed().expect("only noticed pieces are listed"), Versions::default());
         let Some(parts) = self.parts() else {
-            self.piece.writes.iter().for_each(|write| versions.push(&write.key, c, write.value.as_deref()));
+            let mut writes = self.piece.writes.iter();
+            writes.try_for_each(|write| versions.push(snapshot, &write.key, c, write.value.as_ref()))?;
             return Ok(versions);
         };
         // One batch writes all versions and removes the body (BD3), whose place a large value may have taken.
@@ -97,13 +98,18 @@ impl OverlayPiece for PreparedPiece {
             return Ok(versions);
         }
         if self.rows() == 1 {
-            versions.push_parts(self.first_key(), c, parts);
+            // Otherwise its version has been collected or cleared since.
+            if !may_be_stored || snapshot.get(&parts.part_key(self.first_key(), 0))?.is_some() {
+                versions.push_parts(snapshot, self.first_key(), c, parts)?;
+            }
             return Ok(versions);
         }
         match self.read_body(parts, |key| snapshot.get(key))? {
             Some(bytes) => {
                 versions = Versions::with_capacity(self.rows(), bytes.len());
-                body::visit_rows(&bytes, self.rows(), |key, value| versions.push(key, c, value.as_deref()))?;
+                body::visit_rows(&bytes, self.rows(), |key, value| {
+                    versions.push(snapshot, key, c, value.as_ref())
+                })?;
             }
             // Its first version has been collected or cleared since.
             None if may_be_stored => {}

@@ -217,6 +217,7 @@ impl Shard {
         // V3: whoever wrote it knew that every node speaks the version.
         self.engine.raise_version(command::cluster_version(payload)).map_err(|e| fail(e.to_string()))?;
         batch.keep_whole(!self.engine.version().has(version::STAGING));
+        batch.divide_rows(self.engine.version().has(version::LARGE_COLUMNS));
 
         let right_here = match &entry {
             Some(Entry { command: Command::Split { right, .. }, .. }) => here(*right),

@@ -103,19 +103,19 @@ fn has_key_in(body: &[u8], rows: usize, range: &KeyRange) -> Option<bool> {
 }
 
 /// Visits the keys and values of a body of several rows, ascending.
-pub(crate) fn visit_rows(
+pub(crate) fn visit_rows<E: From<DecodeError>>(
     body: &Bytes,
     rows: usize,
-    mut visit: impl FnMut(&[u8], Option<Bytes>),
-) -> Result<(), DecodeError> {
+    mut visit: impl FnMut(&[u8], Option<Bytes>) -> Result<(), E>,
+) -> Result<(), E> {
     const DAMAGED: DecodeError = DecodeError::Invalid("key of a staged piece");
     let mut values = codec::Reader::new(body.clone());
     values.take(key_start(body, rows, rows).ok_or(DAMAGED)?)?;
     for row in 0..rows {
         let value = values.u32()?.checked_sub(1).map(|length| values.take(length as usize)).transpose()?;
-        visit(key_of(body, rows, row).ok_or(DAMAGED)?, value);
+        visit(key_of(body, rows, row).ok_or(DAMAGED)?, value)?;
     }
-    values.finish()
+    Ok(values.finish()?)
 }
 
 impl PreparedPiece {
@@ -183,8 +183,11 @@ impl PreparedPiece {
         let body = body.ok_or_else(|| format!("T16: writes of {} are missing", self.piece.txn))?;
         parts.delete(batch, self.first_key());
         let mut writes = Vec::with_capacity(self.rows());
-        visit_rows(&body, self.rows(), |key, value| writes.push(Change { key: key.to_vec(), value }))
-            .map_err(|e| e.to_string())?;
+        let push = |key: &[u8], value| {
+            writes.push(Change { key: key.to_vec(), value });
+            Ok(())
+        };
+        visit_rows(&body, self.rows(), push).map_err(|e: DecodeError| e.to_string())?;
         Ok(LoggedPiece { writes, ..self.piece.clone() })
     }
 }

@@ -235,7 +235,7 @@ fn d9_the_lease_is_looked_at_again_after_the_read() {
 
 /// A reader with a wide window.
 fn unsure(txn: u128, ts: Timestamp) -> ReadAs {
-    ReadAs { txn: TxnId(txn), ts, uncertain_to: ts.plus_micros(500_000), observed: Timestamp::MIN }
+    ReadAs { uncertain_to: ts.plus_micros(500_000), ..ReadAs::exactly(TxnId(txn), ts) }
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn validate(w: &World, seen: Timestamp) -> Result<(), Error> {
 /// The deletions that a read of the queue steps over.
 fn steps(w: &World) -> usize {
     let view = w.shards.get(LEFT).unwrap().view(w.now());
-    mvcc::CopiedRows::read(&view, &queue(), w.now()).unwrap();
+    mvcc::CopiedRows::read(&view, &queue(), w.now(), isochrone_base::row::ColumnSet::ALL).unwrap();
     view.stepped_over()
 }
 

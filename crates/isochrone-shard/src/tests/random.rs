@@ -208,7 +208,7 @@ impl Ctx {
         let uncertain_to = t.plus_micros(20_000);
         let mut v = Vec::new();
         for n in 0..self.rng.below(3) {
-            let who = ReadAs { txn, ts: t, uncertain_to, observed: Timestamp::MIN };
+            let who = ReadAs { uncertain_to, ..ReadAs::exactly(txn, t) };
             let key = KEYS[self.rng.below(6) as usize];
             if self.chance(70) {
                 let acknowledged = self.history().acknowledged(key, uncertain_to);
@@ -219,8 +219,7 @@ impl Ctx {
                         return;
                     }
                     t = ts.max(t.next());
-                    let who =
-                        ReadAs { txn, ts: t, uncertain_to: uncertain_to.max(t), observed: Timestamp::MIN };
+                    let who = ReadAs { uncertain_to: uncertain_to.max(t), ..ReadAs::exactly(txn, t) };
                     read = client.get(who, key.as_bytes()).await;
                 }
                 let seen = match read {

@@ -292,8 +292,7 @@ fn r5_versions_and_prepares_in_the_window_move_the_reader() {
     let w = World::new();
     let t = w.now();
     let c = w.put(1, "a", "1");
-    let who =
-        ReadAs { txn: TxnId(2), ts: t, uncertain_to: w.now().plus_micros(1000), observed: Timestamp::MIN };
+    let who = ReadAs { uncertain_to: w.now().plus_micros(1000), ..ReadAs::exactly(TxnId(2), t) };
     assert_eq!(now(w.client.get(who, b"a")), Err(Error::Uncertain(c)));
     let all = KeyRange::new("", "m");
     assert_eq!(now(w.client.scan(who, &all, false, 9, 999)), Err(Error::Uncertain(c)));

@@ -31,11 +31,13 @@ fn range() -> impl Strategy<Value = KeyRange> {
 
 fn who() -> impl Strategy<Value = ReadAs> {
     let observed = prop_oneof![Just(Timestamp::MIN), ts()];
-    (txn(), ts(), ts(), observed).prop_map(|(txn, ts, uncertain_to, observed)| ReadAs {
+    let columns = prop_oneof![Just(u64::MAX), any::<u64>()].prop_map(isochrone_base::row::ColumnSet);
+    (txn(), ts(), ts(), observed, columns).prop_map(|(txn, ts, uncertain_to, observed, columns)| ReadAs {
         txn,
         ts,
         uncertain_to,
         observed,
+        columns,
     })
 }
 

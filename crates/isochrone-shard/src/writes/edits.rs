@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, Key, Timestamp, TxnId, Value, bank};
 
 use crate::api::{AnchorReply, Decision, Error, LockMode, Mode, Piece, Prepared, ReadAs, ShardClient, Write};
@@ -59,7 +60,7 @@ impl LocalShards {
         self.commit1(piece).await
     }
 
-    /// The row under its lock, and the timestamp at which it was read.
+    /// The row under its lock, without its large columns, and the timestamp at which it was read.
     async fn read_for_edit(
         &self,
         owner: Owner,
@@ -70,7 +71,8 @@ impl LocalShards {
         self.edit_queues.lock(owner, key, LockMode::Update, QUEUE_WAIT_MAX, clock.latest()).await?;
         let ts = clock.now();
         self.lock_for(owner, key, mode, ts, Duration::ZERO).await?;
-        Ok((self.get(ReadAs::exactly(owner.txn, ts), key).await?.map(|row| row.value), ts))
+        let who = ReadAs { columns: ColumnSet::NONE, ..ReadAs::exactly(owner.txn, ts) };
+        Ok((self.get(who, key).await?.map(|row| row.value), ts))
     }
 
     /// S20. An earlier copy of the request may have committed.

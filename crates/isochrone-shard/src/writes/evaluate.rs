@@ -11,14 +11,20 @@
 //!
 //! Answers to decide, resolve, probe and acked that are final already (a tombstone, a passed floor) leave at once;
 //! everything else goes through the log, and the answer is what application found (R2).
+//!
+//! Invariant
+//!   LC3  A partial row is logged only if the version that it replaces has the columns that it omits.
 
 use std::time::Duration;
 
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
-use isochrone_base::{Term, Timestamp, bank};
+use isochrone_base::row::{self, ColumnSet};
+use isochrone_base::{Key, Term, Timestamp, Value, bank};
 use isochrone_storage::mvcc;
 
-use crate::api::{AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record};
+use crate::api::{
+    AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record, Write,
+};
 use crate::config::us;
 use crate::reads::read::storage;
 use crate::reads::tscache::key_hash;
@@ -76,6 +82,10 @@ impl Latched<'_> {
         }
         Err(Error::NotServed(format!("leadership of shard {} changed", self.shard.id)))
     }
+}
+
+fn is_partial(write: &Write) -> bool {
+    write.value.as_ref().is_some_and(|value| row::is_partial(&write.key, value))
 }
 
 fn check(piece: &Piece) -> Result<(), Error> {
@@ -144,6 +154,28 @@ impl Shard {
         Ok(Piece { mode: Mode::AtMax, writes, pieces, validate, ..*piece })
     }
 
+    /// The conflict of a partial row that omits what the version before it does not have (LC3). `noticed` has such
+    /// versions that the engine may lack, in key order.
+    fn missing_columns(
+        &self,
+        piece: &Piece,
+        noticed: &[(&Key, Option<Value>)],
+    ) -> Result<Option<Conflict>, Error> {
+        for Write { key, value, .. } in piece.writes.iter().filter(|write| is_partial(write)) {
+            let before = match noticed.binary_search_by_key(&key, |(key, _)| key) {
+                Ok(at) => noticed[at].1.clone(),
+                Err(_) => mvcc::get_columns_at(&*self.engine, key, Timestamp::MAX, ColumnSet::NONE)
+                    .map_err(storage)?
+                    .and_then(|version| version.value),
+            };
+            let mut omitted = value.iter().flat_map(|value| row::omitted(value));
+            if omitted.any(|id| before.as_ref().and_then(|before| row::column(before, id)).is_none()) {
+                return Ok(Some(Conflict::Updated(key.clone())));
+            }
+        }
+        Ok(None)
+    }
+
     /// R11, and R13 if `one_step`. `patient`: wait for a foreign prepare instead of refusing (R11.4).
     pub(crate) fn evaluate(
         &self,
@@ -168,6 +200,7 @@ impl Shard {
         // The noticed pieces on its keys are resolved by its own entry (R35), and count as versions.
         let carries = piece.mode != Mode::Staged && can_carry(&logged);
         let (mut resolutions, mut newest, mut refused) = (Vec::new(), Timestamp::MIN, None);
+        let mut replaced = Vec::new();
         let latched = {
             let mut g = self.lock();
             let g = &mut *g;
@@ -233,6 +266,9 @@ impl Shard {
                 if w.seen.is_some_and(|seen| c > seen) && !bank::has("writer-ignores-notices") {
                     refused.get_or_insert_with(|| Conflict::Updated(w.key.clone()));
                 }
+                if is_partial(w) {
+                    replaced.push((&w.key, by.row(&w.key, ColumnSet::NONE).flatten().map(|seen| seen.value)));
+                }
                 newest = newest.max(c);
                 resolutions.push(early_resolution(noticed, c));
             }
@@ -253,6 +289,9 @@ impl Shard {
                 break;
             }
             newest = newest.max(at);
+        }
+        if refused.is_none() {
+            refused = self.missing_columns(piece, &replaced)?;
         }
 
         if piece.mode == Mode::Staged {

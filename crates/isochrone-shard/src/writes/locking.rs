@@ -85,7 +85,7 @@ impl LocalShards {
             who.ts,
             unwanted,
             move |shard, waited, before| {
-                if !waited && let Some(row) = shard.get_if_newest(txn, key, who.ts) {
+                if !waited && let Some(row) = shard.get_if_newest(who, key, who.ts) {
                     if !only_if.wants(row.as_ref()) {
                         self.locks().restore(txn, key, before);
                     }
@@ -239,12 +239,12 @@ impl Shard {
     }
 
     /// A read whose window has no end, so that any newer version refuses it (R5, S6). `None`: a lock and a read of their own say why.
-    fn get_if_newest(&self, txn: TxnId, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
+    fn get_if_newest(&self, who: ReadAs, key: &[u8], ts: Timestamp) -> Option<Option<Seen>> {
         // A reader would pass a staged write.
-        if self.has_undecided_write(txn, key) {
+        if self.has_undecided_write(who.txn, key) {
             return None;
         }
-        match self.get(ReadAs { txn, ts, uncertain_to: Timestamp::MAX, observed: Timestamp::MIN }, key) {
+        match self.get(ReadAs { ts, uncertain_to: Timestamp::MAX, observed: Timestamp::MIN, ..who }, key) {
             Ok(Step::Done(row)) => Some(row),
             _ => None,
         }
@@ -255,7 +255,7 @@ impl Shard {
     fn latest(&self, who: ReadAs, key: &[u8], awaited_deleter: bool) -> LockedRow {
         if self.engine.version().has(version::LATEST_ROWS)
             && let at = self.clock.now().max(who.ts)
-            && let Some(row) = self.get_if_newest(who.txn, key, at)
+            && let Some(row) = self.get_if_newest(who, key, at)
         {
             return LockedRow::Latest(Latest { row, at, awaited_deleter });
         }

@@ -15,6 +15,7 @@
 
 use std::sync::Arc;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{PieceNo, Timestamp, TxnId, bank, version};
 
 use crate::api::{Conflict, LockMode, Mode, PieceId, ReadSpan, Seen};
@@ -131,10 +132,14 @@ impl PendingWrite {
         self.noticed().is_some_and(|(_, c)| c <= ts)
     }
 
-    /// The row that a noticed piece without a body has under one of its keys; `Some(None)` for a deletion.
-    pub(crate) fn row(&self, key: &[u8]) -> Option<Option<Seen>> {
+    /// The row that a noticed piece without a body has under one of its keys, unless it omits one of these
+    /// columns; `Some(None)` for a deletion.
+    pub(crate) fn row(&self, key: &[u8], columns: ColumnSet) -> Option<Option<Seen>> {
         let (piece, ts) = self.noticed().filter(|(piece, _)| piece.body.is_none())?;
-        Some(piece.writes_from(key).first()?.value.clone().map(|value| Seen { value, ts }))
+        match piece.writes_from(key).first()?.value.clone() {
+            Some(value) if columns.is_missing_from(key, &value) => None,
+            value => Some(value.map(|value| Seen { value, ts })),
+        }
     }
 }
 

@@ -61,6 +61,8 @@ pub enum Scenario {
     IndexBuilds,
     /// Transactions read one column of a few rows and write another, while leaders move.
     Columns,
+    /// Counters change beside large columns, and old versions are collected.
+    Documents,
     /// One node that loses power ([`Options::one_node`]).
     OneNode,
     /// Tiny log segments and queues, on nodes that lose power.
@@ -76,7 +78,8 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 32] = [
+    pub(super) const ALL: [Scenario; 33] = [
+        Scenario::Documents,
         Scenario::Cluster,
         Scenario::Contention,
         Scenario::Registers,
@@ -178,6 +181,9 @@ impl Scenario {
                 ]),
                 ..cluster
             },
+            Scenario::Documents => {
+                Options { seconds: 20, workloads: BTreeSet::from([Workload::Documents]), ..cluster }
+            }
             Scenario::Columns => Options {
                 seconds: 10,
                 clients: 3,

@@ -17,6 +17,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("wrong-clock-serves", Scenario::Clocks),
     ("acked-before-fsync", Scenario::Cluster),
     ("columns-not-compared", Scenario::Columns),
+    ("shared-column-is-collected", Scenario::Documents),
     ("anchor-forgets-on-acks", Scenario::Cluster),
     ("append-acked-before-fsync", Scenario::Cluster),
     ("appends-merged-across-shards", Scenario::Cluster),

@@ -10,6 +10,7 @@ mod bookings;
 pub(crate) mod canaries;
 mod catalog;
 pub mod custom;
+mod documents;
 mod guests;
 mod indexes;
 mod keys;
@@ -63,6 +64,7 @@ pub(crate) struct Books {
     topics: topics::Book,
     advisory: advisory::Book,
     indexes: indexes::Book,
+    documents: documents::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -102,6 +104,7 @@ impl Books {
             topics: topics::Book::default(),
             advisory: advisory::Book::default(),
             indexes: indexes::Book::default(),
+            documents: documents::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -125,6 +128,7 @@ impl Books {
         sum += self.topics.counts();
         sum += self.advisory.counts();
         sum += *self.indexes.counts();
+        sum += *self.documents.counts();
         sum
     }
 }
@@ -226,6 +230,7 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                     tasks.push(Box::pin(bookings::client(world.clone(), node.clone(), life, id)));
                 }
             }
+            Workload::Documents => tasks.push(Box::pin(documents::client(world.clone(), node.clone(), life))),
             Workload::Advisory => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(advisory::client(world.clone(), node.clone(), life, id)));
@@ -333,6 +338,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 }
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Bookings => bookings::set_up(world, node).await?,
+                Workload::Documents => documents::set_up(node).await?,
                 Workload::Indexes => indexes::set_up(node).await?,
                 Workload::Advisory | Workload::Keys | Workload::Topics => {}
                 Workload::Sequence => sequence::set_up(node).await?,
@@ -434,6 +440,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Bookings) {
         bookings::check(world, node).await?;
+    }
+    if is_there(world, Workload::Documents) {
+        documents::check(world, node).await?;
     }
     if is_there(world, Workload::Catalog) {
         catalog::check(world, node).await?;

@@ -27,6 +27,7 @@ mod gateways;
 mod hierarchies;
 mod inlining;
 mod inverted;
+mod large_columns;
 mod layouts;
 mod leader_of;
 mod loads;

@@ -3,12 +3,12 @@
 //! The rows are those that [`super::put_version`] writes. But no row is allocated by itself, and none is
 //! searched for in the batch.
 
-use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_base::{Bytes, KeyRange, Timestamp, row};
 use isochrone_lsm::SortedRun;
 
 use super::{
-    FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Newest, PART_BYTES, Space, StoredValue,
-    history_prefix, put_row,
+    FLAG_DIVIDED, FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Newest, PART_BYTES, Space,
+    StoredValue, history_prefix, put_row,
 };
 use crate::{Error, Reader, Result, WriteBatch};
 
@@ -28,6 +28,7 @@ pub(super) fn put_as_runs<'a, R: Reader + ?Sized>(
     let value_bytes = writes.clone().map(|(_, value)| value.map_or(0, Bytes::len));
     if keys.len() < ROWS_MIN
         || value_bytes.clone().any(|bytes| bytes > VALUE_BYTES_MAX)
+        || writes.clone().any(|(key, value)| value.is_some_and(|value| row::is_partial(key, value)))
         || !keys.clone().is_sorted_by(|a, b| a < b)
     {
         return Ok(false);
@@ -60,6 +61,9 @@ pub(super) fn put_as_runs<'a, R: Reader + ?Sized>(
             Some((at, StoredValue::Deletion(writer))) => supersede(at, FLAG_TOMBSTONE, writer, &[]),
             Some((at, StoredValue::Overflow(parts, writer))) => {
                 supersede(at, FLAG_OVERFLOW, writer, &parts.encode())
+            }
+            Some((at, StoredValue::Divided(row, writer))) => {
+                supersede(at, FLAG_DIVIDED, writer, &row.encode())
             }
         }
         let (flags, value) = value.map_or((FLAG_TOMBSTONE, &[][..]), |value| (FLAG_VALUE, &value[..]));

@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 pub use isochrone_base::changes::{Change, ChangeKind, Position};
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace};
 
 use super::read::{history_at, history_ts, newest_row, value_of};
@@ -96,7 +97,7 @@ impl<'a> ChangeScan<'a> {
         });
         // A copy, so that the block that it lies in is not kept.
         let value = |held| -> Result<_> {
-            Ok(value_of(reader, key, held)?
+            Ok(value_of(reader, key, held, ColumnSet::ALL)?
                 .map(|v| if v.len() > PART_BYTES { v } else { Bytes::copy_from_slice(&v) }))
         };
         let mut old = old.map_or(StoredValue::Deletion(0), |(_, held)| held);
@@ -119,7 +120,8 @@ impl<'a> ChangeScan<'a> {
             };
             let (StoredValue::Deletion(writer)
             | StoredValue::Value(_, writer)
-            | StoredValue::Overflow(_, writer)) = new;
+            | StoredValue::Overflow(_, writer)
+            | StoredValue::Divided(_, writer)) = new;
             let at = Position { ts, writer, kind, key: key.to_vec() };
             if self.interval.contains(&at) {
                 let old = if self.only_deletions { None } else { value(old)? };

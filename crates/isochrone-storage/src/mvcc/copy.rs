@@ -2,10 +2,11 @@
 //!
 //! A copy ends at its bounds, and before a value that is longer than [`PART_BYTES`]. So it may end where it began.
 
-use isochrone_base::{Key, KeyRange, Timestamp};
+use isochrone_base::row::ColumnSet;
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
-use super::read::history_at;
-use super::{FLAG_TOMBSTONE, FLAG_VALUE, PART_BYTES, Space, StoredValue, parts, user_key};
+use super::read::{history_at, value_of};
+use super::{FLAG_TOMBSTONE, FLAG_VALUE, PART_BYTES, Space, StoredValue, decode, parts, user_key};
 use crate::{Result, Snapshot};
 
 /// See the module.
@@ -21,22 +22,27 @@ pub struct CopiedRows {
 }
 
 impl CopiedRows {
-    /// Keys that one copy passes, deleted ones included. One whose history is searched counts as 16.
+    /// Keys that one copy passes, deleted ones included. One that needs further lookups counts as 16.
     pub const KEYS_MAX: usize = 16_384;
     /// A copy ends with the row that passes so many bytes.
     pub const BYTES_MAX: usize = 1 << 20;
 
-    /// The first rows of a range at a timestamp.
+    /// The first rows of a range at a timestamp, with at least these columns.
     ///
     /// # Errors
     /// The engine failed.
-    pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, ts: Timestamp) -> Result<CopiedRows> {
+    pub fn read(
+        snapshot: &dyn Snapshot,
+        range: &KeyRange,
+        ts: Timestamp,
+        columns: ColumnSet,
+    ) -> Result<CopiedRows> {
         let (mut rows, mut keys, mut taken) = (CopiedRows::default(), 0, Ok(true));
         rows.bytes.reserve(CopiedRows::BYTES_MAX / 4 * 3);
         snapshot.visit(&Space::Data.range(range), &mut |physical, version| {
             let has_room = keys < CopiedRows::KEYS_MAX && rows.bytes.len() < CopiedRows::BYTES_MAX;
             match if has_room {
-                rows.take(snapshot, user_key(physical), version, ts, &mut keys)
+                rows.take(snapshot, user_key(physical), version, (ts, columns), &mut keys)
             } else {
                 Ok(false)
             } {
@@ -55,22 +61,27 @@ impl CopiedRows {
         snapshot: &dyn Snapshot,
         key: &[u8],
         version: &[u8],
-        ts: Timestamp,
+        (ts, columns): (Timestamp, ColumnSet),
         keys: &mut usize,
     ) -> Result<bool> {
         let (newest, flags, _, value) = parts(version)?;
         self.newest_seen = self.newest_seen.max(newest);
-        if newest <= ts {
+        if newest <= ts && matches!((flags, value), (FLAG_VALUE, _) | (FLAG_TOMBSTONE, [])) {
             *keys += 1;
-            return Ok(
-                flags == FLAG_VALUE && self.push(key, value) || flags == FLAG_TOMBSTONE && value.is_empty()
-            );
+            return Ok(flags == FLAG_TOMBSTONE || self.push(key, value));
         }
         *keys += 16;
-        Ok(match history_at(snapshot, key, ts)? {
-            Some((_, StoredValue::Value(value, _))) => self.push(key, &value),
+        let found = match newest <= ts {
+            true => Some(decode(Bytes::copy_from_slice(version))?),
+            false => history_at(snapshot, key, ts)?,
+        };
+        Ok(match found {
             Some((_, StoredValue::Overflow(..))) => false,
-            Some((_, StoredValue::Deletion(_))) | None => true,
+            Some((_, StoredValue::Divided(row, _))) if row.bytes_with(columns) > PART_BYTES => false,
+            Some((_, held)) => {
+                value_of(snapshot, key, held, columns)?.is_none_or(|value| self.push(key, &value))
+            }
+            None => true,
         })
     }
 

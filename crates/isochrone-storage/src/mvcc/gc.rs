@@ -1,6 +1,7 @@
 //! Removing what no read above the threshold can see, and comparing what is left.
 
 use isochrone_base::hash::Fnv64;
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
 use super::read::{history_ts, value_of};
@@ -85,10 +86,7 @@ pub fn gc<R: Reader + ?Sized>(
                 done.batch.delete(data_key(&key));
             }
         }
-        if let StoredValue::Overflow(at, _) = held {
-            at.delete(&mut done.batch, &key);
-            done.bytes += at.bytes;
-        }
+        done.bytes += held.delete_parts(&mut done.batch, &key);
         done.versions += 1;
         done.bytes += (physical.len() + bytes.len()) as u64;
         done.batch.delete(physical.to_vec());
@@ -108,7 +106,7 @@ pub fn logical_hash<R: Reader + ?Sized>(reader: &R, range: &KeyRange, threshold:
         let (physical, bytes) = row?;
         let key = user_key(&physical);
         let (newest, held) = decode(bytes)?;
-        hash_version(&mut hash, threshold, key, newest, &value_of(reader, key, held)?);
+        hash_version(&mut hash, threshold, key, newest, &value_of(reader, key, held, ColumnSet::ALL)?);
         if newest <= threshold {
             continue;
         }
@@ -121,7 +119,7 @@ pub fn logical_hash<R: Reader + ?Sized>(reader: &R, range: &KeyRange, threshold:
             }
             let ts = history_ts(&physical)?;
             if superseded > ts {
-                hash_version(&mut hash, threshold, key, ts, &value_of(reader, key, held)?);
+                hash_version(&mut hash, threshold, key, ts, &value_of(reader, key, held, ColumnSet::ALL)?);
             }
         }
     }

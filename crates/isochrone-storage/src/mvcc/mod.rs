@@ -17,7 +17,8 @@
 //! A deletion stays in the data space until it is collected. Scans pass runs of them with [`Skipping`].
 //!
 //! A value longer than [`PART_BYTES`] lies apart from its version (see `overflow`): who asks for timestamps only, or passes a
-//! row on the way to its neighbour, does not read it.
+//! row on the way to its neighbour, does not read it. The large columns of a table's row lie apart one by one (see
+//! `columns`).
 //!
 //! Reads at timestamps below the GC threshold are the caller's to refuse (commit-protocol.md, section 11): the answer
 //! would be wrong. Bytes that are no version are `Corruption`.
@@ -26,6 +27,7 @@
 
 mod bulk;
 mod changes;
+mod columns;
 mod copy;
 mod dead_spans;
 mod deletions;
@@ -38,6 +40,7 @@ mod read;
 mod skipping;
 
 pub use changes::{Change, ChangeKind, ChangeScan, Position};
+pub use columns::COLUMN_BYTES_MAX;
 pub use copy::CopiedRows;
 pub use dead_spans::{DeadSpanLimits, DeadSpans};
 pub use deletions::pass_deletions;
@@ -50,12 +53,14 @@ pub use newest::Newest;
 pub use overflow::{Overflow, PART_BYTES, overflow_range, parse_overflow_key};
 pub use overlay::{Overlay, OverlayPiece, Versions};
 pub use read::{
-    MvccScan, Row, approximate_bytes, changed_between, changed_in, get_at, get_newest, newest_ts, scan_at,
+    MvccScan, Row, approximate_bytes, changed_between, changed_in, get_at, get_columns_at, get_newest,
+    newest_ts, scan_at,
 };
 pub use skipping::Skipping;
 
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
+use self::columns::{Divided, Replaced, WithBatch};
 use crate::{Error, Reader, Result, WriteBatch};
 
 /// Bytes before the value: commit or supersession timestamp, flags.
@@ -63,6 +68,7 @@ const HEADER_BYTES: usize = 9;
 const FLAG_VALUE: u8 = 0;
 const FLAG_TOMBSTONE: u8 = 1;
 const FLAG_OVERFLOW: u8 = 2;
+const FLAG_DIVIDED: u8 = 3;
 /// Added to the others: eight bytes follow that name the writer.
 const FLAG_WRITER: u8 = 0x80;
 /// What clearing a part of a large value counts for, in keys: it is read to be found.
@@ -85,6 +91,7 @@ enum StoredValue {
     Deletion(u64),
     Value(Bytes, u64),
     Overflow(Overflow, u64),
+    Divided(Box<Divided>, u64),
 }
 
 /// Timestamp (of the commit in the data space, of the supersession in the history), flags, value or where it is.
@@ -112,6 +119,19 @@ impl StoredValue {
             StoredValue::Deletion(writer) => row(ts, FLAG_TOMBSTONE, *writer, &[]),
             StoredValue::Value(value, writer) => row(ts, FLAG_VALUE, *writer, value),
             StoredValue::Overflow(at, writer) => row(ts, FLAG_OVERFLOW, *writer, &at.encode()),
+            StoredValue::Divided(divided, writer) => row(ts, FLAG_DIVIDED, *writer, &divided.encode()),
+        }
+    }
+
+    /// Removes what lies apart from it, and no later version has. Returns its bytes.
+    fn delete_parts(&self, batch: &mut WriteBatch, key: &[u8]) -> u64 {
+        match self {
+            StoredValue::Deletion(_) | StoredValue::Value(..) => 0,
+            StoredValue::Overflow(parts, _) => {
+                parts.delete(batch, key);
+                parts.bytes
+            }
+            StoredValue::Divided(divided, _) => divided.delete(batch, key),
         }
     }
 }
@@ -152,6 +172,9 @@ fn decode(mut bytes: Bytes) -> Result<(Timestamp, StoredValue)> {
         }
         (FLAG_TOMBSTONE, []) => StoredValue::Deletion(writer),
         (FLAG_OVERFLOW, at) => StoredValue::Overflow(Overflow::decode(at)?, writer),
+        (FLAG_DIVIDED, rest) => {
+            StoredValue::Divided(Box::new(Divided::decode(bytes.slice_ref(rest))?), writer)
+        }
         _ => return Err(Error::Corruption(format!("a version with flags {flags}"))),
     };
     Ok((ts, held))
@@ -172,7 +195,7 @@ pub fn put_version<R: Reader + ?Sized>(
     value: Option<&[u8]>,
 ) -> Result<Option<Timestamp>> {
     let value = value.map(Bytes::copy_from_slice);
-    supersede(batch, || read::newest_row(reader, key), key, ts, value.as_ref())
+    supersede(batch, reader, || read::newest_row(reader, key), key, ts, New::of(value.as_ref()))
 }
 
 /// [`put_version`] for many keys, fastest if they ascend. Large values are not copied.
@@ -190,7 +213,7 @@ pub fn put_versions<'a, R: Reader + ?Sized>(
     }
     let mut newest = Newest::of(reader, writes.clone().map(|(key, _)| key));
     for (key, value) in writes {
-        supersede(batch, || newest.row(key), key, ts, value)?;
+        supersede(batch, reader, || newest.row(key), key, ts, New::of(value))?;
     }
     Ok(())
 }
@@ -203,10 +226,7 @@ pub fn put_version_of_parts<R: Reader + ?Sized>(
     ts: Timestamp,
     parts: Overflow,
 ) -> Result<()> {
-    put_version(batch, reader, key, ts, Some(&[]))?;
-    let row = StoredValue::Overflow(parts, batch.writer).row(ts);
-    batch.put(data_key(key), row);
-    Ok(())
+    supersede(batch, reader, || read::newest_row(reader, key), key, ts, New::Parts(parts)).map(drop)
 }
 
 /// Removes a key that has one version, and leaves no history of it.
@@ -216,60 +236,106 @@ pub fn remove_key<R: Reader + ?Sized>(batch: &mut WriteBatch, reader: &R, key: &
         Some(bytes) => bytes.map(decode).transpose()?,
         None => read::newest_row(reader, key)?,
     };
-    if let Some((_, StoredValue::Overflow(parts, _))) = newest {
-        parts.delete(batch, key);
+    if let Some((_, held)) = newest {
+        held.delete_parts(batch, key);
     }
     batch.delete(physical);
     Ok(())
 }
 
-fn supersede(
+/// What a write brings.
+#[derive(Clone, Copy)]
+enum New<'a> {
+    Deletion,
+    Value(&'a Bytes),
+    /// A large value whose parts are written already.
+    Parts(Overflow),
+}
+
+impl New<'_> {
+    fn of(value: Option<&Bytes>) -> New<'_> {
+        value.map_or(New::Deletion, New::Value)
+    }
+}
+
+fn supersede<R: Reader + ?Sized>(
     batch: &mut WriteBatch,
+    reader: &R,
     stored: impl FnOnce() -> Result<Option<(Timestamp, StoredValue)>>,
     key: &[u8],
     ts: Timestamp,
-    value: Option<&Bytes>,
+    new: New<'_>,
 ) -> Result<Option<Timestamp>> {
     let physical = data_key(key);
     let newest = match batch.get(&physical) {
         Some(bytes) => bytes.map(decode).transpose()?,
         None => stored()?,
     };
-    if let Some((newest, held)) = &newest {
-        if *newest >= ts {
-            return Err(Error::OutOfOrder { given: ts, newest: *newest });
-        }
+    let (newest, held) = newest.unzip();
+    if let Some(newest) = newest.filter(|newest| *newest >= ts) {
+        return Err(Error::OutOfOrder { given: ts, newest });
+    }
+    let Some(next) = store(batch, reader, key, ts, new, held.as_ref())? else { return Ok(None) };
+    if let Some((newest, held)) = newest.zip(held) {
         let superseded = match held {
             // From before large values lay apart.
-            StoredValue::Value(value, writer) => row_of(batch, key, *newest, ts, *writer, value),
-            held => held.row(ts),
+            StoredValue::Value(value, writer) => whole(batch, key, newest, value, writer),
+            StoredValue::Divided(divided, writer) => {
+                StoredValue::Divided(Box::new(divided.superseded_by(&next)), writer)
+            }
+            held => held,
         };
-        batch.put(history_key(key, *newest), superseded);
+        batch.put(history_key(key, newest), superseded.row(ts));
     }
-    let new = match value {
-        Some(value) => row_of(batch, key, ts, ts, batch.writer, value),
-        None => {
-            // The marker of invariant 4.
-            batch.put(history_key(key, ts), StoredValue::Deletion(0).row(ts));
-            StoredValue::Deletion(batch.writer).row(ts)
-        }
-    };
-    batch.put(physical, new);
-    Ok(newest.map(|(ts, _)| ts))
+    if matches!(new, New::Deletion) {
+        // The marker of invariant 4.
+        batch.put(history_key(key, ts), StoredValue::Deletion(0).row(ts));
+    }
+    batch.put(physical, next.row(ts));
+    Ok(newest)
 }
 
-/// The row of a version with a value, at `ts` or superseded then; a large value is put apart, under `id`.
-fn row_of(
+/// Writes what lies apart from a new version, and returns the rest. `None`: it is a partial row of a table that has
+/// been cleared since the write was prepared, and is dropped.
+fn store<R: Reader + ?Sized>(
     batch: &mut WriteBatch,
+    reader: &R,
     key: &[u8],
-    id: Timestamp,
     ts: Timestamp,
-    writer: u64,
-    value: &Bytes,
-) -> Bytes {
+    new: New<'_>,
+    held: Option<&StoredValue>,
+) -> Result<Option<StoredValue>> {
+    let (writer, may_divide) = (batch.writer, batch.divides_rows);
+    let replaced = Replaced { reader: &WithBatch(batch, reader), key, value: held, writer };
+    let next = match new {
+        New::Deletion => return Ok(Some(StoredValue::Deletion(writer))),
+        New::Value(value) if !columns::concerns(key, value) => {
+            Some(StoredValue::Value(value.clone(), writer))
+        }
+        New::Value(value) => {
+            let (next, brought) = replaced.by(value, ts, may_divide)?;
+            brought.into_iter().for_each(|(parts, bytes)| parts.write_at(batch, key, 0, &bytes));
+            next
+        }
+        New::Parts(parts) => {
+            let (next, needs_parts) = replaced.by_parts(parts, may_divide)?;
+            if !needs_parts {
+                parts.delete(batch, key);
+            }
+            next
+        }
+    };
+    Ok(next.map(|next| match next {
+        StoredValue::Value(value, writer) => whole(batch, key, ts, value, writer),
+        next => next,
+    }))
+}
+
+/// A version with a value. A large one is put apart, under `id`.
+fn whole(batch: &mut WriteBatch, key: &[u8], id: Timestamp, value: Bytes, writer: u64) -> StoredValue {
     match batch.in_parts(value.len()) {
-        true => StoredValue::Overflow(Overflow::write(batch, key, id, value), writer).row(ts),
-        false => row(ts, FLAG_VALUE, writer, value),
+        true => StoredValue::Overflow(Overflow::write(batch, key, id, &value), writer),
+        false => StoredValue::Value(value, writer),
     }
 }
 

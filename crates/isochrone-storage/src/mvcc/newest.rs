@@ -5,6 +5,7 @@
 
 use std::iter::Peekable;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{KeyRange, Timestamp};
 
 use super::{Space, StoredValue, Version, decode, read, user_key};
@@ -40,10 +41,10 @@ impl<'a, R: Reader + ?Sized> Newest<'a, R> {
         Ok(self.row(key)?.map(|(ts, _)| ts))
     }
 
-    /// The newest version of the next key. The reader must be a snapshot.
-    pub fn version(&mut self, key: &[u8]) -> Result<Option<Version>> {
+    /// The newest version of the next key, with at least these columns. The reader must be a snapshot.
+    pub fn version(&mut self, key: &[u8], columns: ColumnSet) -> Result<Option<Version>> {
         let Some((ts, held)) = self.row(key)? else { return Ok(None) };
-        Ok(Some(Version { ts, value: read::value_of(self.reader, key, held)? }))
+        Ok(Some(Version { ts, value: read::value_of(self.reader, key, held, columns)? }))
     }
 
     pub(super) fn row(&mut self, key: &[u8]) -> Result<Option<(Timestamp, StoredValue)>> {

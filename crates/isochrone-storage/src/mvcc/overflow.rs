@@ -14,6 +14,8 @@
 //!
 //! The shard layer keeps staged writes here too, which no version points to yet.
 
+use std::ops::Range;
+
 use isochrone_base::codec::DecodeError;
 use isochrone_base::memory::{Account, Budget, SMALL_BYTES};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, limits, ordered, range::prefix_end};
@@ -34,9 +36,23 @@ pub struct Overflow {
 }
 
 /// A value that was put together, and what pays for it.
-struct Assembled {
-    bytes: Vec<u8>,
+pub(super) struct Assembled {
+    pub bytes: Vec<u8>,
     _memory: Option<Account>,
+}
+
+impl Assembled {
+    /// With room for a value of this length, if the reader's budget has that.
+    pub fn with_capacity<R: Reader + ?Sized>(reader: &R, length: usize) -> Result<Assembled> {
+        let mut memory = reader.budget().filter(|_| length > SMALL_BYTES).map(Budget::account);
+        if let Some(account) = &mut memory {
+            // Whoever reads it decodes it, or sends it to another node: one more copy.
+            account.budget().admit(length.saturating_mul(2))?;
+            account.budget().settle();
+            account.grow(length)?;
+        }
+        Ok(Assembled { bytes: Vec::with_capacity(length.min(limits::VALUE_BYTES_MAX)), _memory: memory })
+    }
 }
 
 impl AsRef<[u8]> for Assembled {
@@ -129,23 +145,29 @@ impl Overflow {
 
     /// Puts the value together. `None`: parts are missing.
     pub(super) fn read<R: Reader + ?Sized>(self, reader: &R, key: &[u8]) -> Result<Option<Bytes>> {
-        let prefix = self.prefix(key);
-        let length = usize::try_from(self.bytes).unwrap_or(usize::MAX);
-        let mut memory = reader.budget().filter(|_| length > SMALL_BYTES).map(Budget::account);
-        if let Some(account) = &mut memory {
-            // Whoever reads it decodes it, or sends it to another node: one more copy.
-            account.budget().admit(length.saturating_mul(2))?;
-            account.budget().settle();
-            account.grow(length)?;
+        let mut out = Assembled::with_capacity(reader, usize::try_from(self.bytes).unwrap_or(usize::MAX))?;
+        let is_there = self.append(&|part| reader.get(part), key, 0..self.bytes, &mut out.bytes)?;
+        Ok(is_there.then(|| Bytes::from_owner(out)))
+    }
+
+    /// Appends some of its bytes. False: parts are missing.
+    pub(super) fn append(
+        self,
+        get: &dyn Fn(&[u8]) -> Result<Option<Bytes>>,
+        key: &[u8],
+        mut bytes: Range<u64>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool> {
+        while !bytes.is_empty() {
+            let (number, start) = (bytes.start / PART_BYTES as u64, bytes.start as usize % PART_BYTES);
+            let length = (bytes.end - bytes.start).min((PART_BYTES - start) as u64) as usize;
+            let part = get(&self.part_key(key, number as u32))?;
+            let Some(some) = part.as_ref().and_then(|part| part.get(start..start + length)) else {
+                return Ok(false);
+            };
+            out.extend_from_slice(some);
+            bytes.start += length as u64;
         }
-        let mut out = Vec::with_capacity(length.min(limits::VALUE_BYTES_MAX));
-        for (number, row) in (0u32..).zip(reader.scan(&KeyRange::prefix(&prefix), false)) {
-            let (physical, part) = row?;
-            if physical[prefix.len()..] != number.to_be_bytes() {
-                return Ok(None);
-            }
-            out.extend_from_slice(&part);
-        }
-        Ok((out.len() == length).then(|| Bytes::from_owner(Assembled { bytes: out, _memory: memory })))
+        Ok(true)
     }
 }

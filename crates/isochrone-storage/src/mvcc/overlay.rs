@@ -16,10 +16,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::memory::Budget;
-use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_base::{Bytes, KeyRange, Timestamp, row};
 use isochrone_lsm::SortedRun;
 
-use super::{FLAG_OVERFLOW, FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Overflow, Space, put_row, user_key};
+use super::columns::Replaced;
+use super::read::newest_row;
+use super::{FLAG_TOMBSTONE, FLAG_VALUE, HEADER_BYTES, Overflow, Space, StoredValue, put_row, user_key};
 use crate::engine::Visitor;
 use crate::{Reader, Result, ScanIter, Snapshot};
 
@@ -45,17 +47,50 @@ impl Versions {
         Versions(SortedRun::with_capacity(rows, bytes + rows * (1 + HEADER_BYTES)))
     }
 
-    /// Adds the version of a key above all earlier ones. Without a value it is a deletion.
+    /// Adds the version of a key above all earlier ones. Without a value it is a deletion. A partial row takes
+    /// what it omits from the snapshot.
     #[inline]
-    pub fn push(&mut self, key: &[u8], ts: Timestamp, value: Option<&[u8]>) {
-        let flags = if value.is_some() { FLAG_VALUE } else { FLAG_TOMBSTONE };
-        self.0
-            .push([&[Space::Data.byte()], key], |out| put_row(out, ts, flags, 0, value.unwrap_or_default()));
+    pub fn push(
+        &mut self,
+        stored: &dyn Snapshot,
+        key: &[u8],
+        ts: Timestamp,
+        value: Option<&Bytes>,
+    ) -> Result<()> {
+        if let Some(partial) = value.filter(|value| row::is_partial(key, value)) {
+            return self.push_over(stored, key, ts, |replaced| Ok(replaced.by(partial, ts, false)?.0));
+        }
+        let (flags, value) = value.map_or((FLAG_TOMBSTONE, &[][..]), |value| (FLAG_VALUE, &value[..]));
+        self.0.push([&[Space::Data.byte()], key], |out| put_row(out, ts, flags, 0, value));
+        Ok(())
     }
 
     /// The same for a large value whose parts are stored already.
-    pub fn push_parts(&mut self, key: &[u8], ts: Timestamp, parts: Overflow) {
-        self.0.push([&[Space::Data.byte()], key], |out| put_row(out, ts, FLAG_OVERFLOW, 0, &parts.encode()));
+    pub fn push_parts(
+        &mut self,
+        stored: &dyn Snapshot,
+        key: &[u8],
+        ts: Timestamp,
+        parts: Overflow,
+    ) -> Result<()> {
+        self.push_over(stored, key, ts, |replaced| Ok(replaced.by_parts(parts, true)?.0))
+    }
+
+    /// Adds a version that is made of the stored one, unless that is as new.
+    fn push_over(
+        &mut self,
+        reader: &dyn Snapshot,
+        key: &[u8],
+        ts: Timestamp,
+        next: impl FnOnce(Replaced<'_, dyn Snapshot + '_>) -> Result<Option<StoredValue>>,
+    ) -> Result<()> {
+        let (newest, value) = newest_row(reader, key)?.unzip();
+        if newest < Some(ts)
+            && let Some(next) = next(Replaced { reader, key, value: value.as_ref(), writer: 0 })?
+        {
+            self.0.push([&[Space::Data.byte()], key], |out| out.extend_from_slice(&next.row(ts)));
+        }
+        Ok(())
     }
 }
 
@@ -295,9 +330,11 @@ mod tests {
             (&self.0[0].0, &self.0[self.0.len() - 1].0)
         }
 
-        fn load(&self, _: &dyn Snapshot) -> Result<Versions> {
+        fn load(&self, stored: &dyn Snapshot) -> Result<Versions> {
             let mut versions = Versions::default();
-            self.0.iter().for_each(|(key, value)| versions.push(key, COMMITTED, value.as_deref()));
+            for (key, value) in &self.0 {
+                versions.push(stored, key, COMMITTED, value.clone().map(Bytes::from).as_ref())?;
+            }
             Ok(versions)
         }
     }
@@ -338,7 +375,7 @@ mod tests {
                     let rows = |of| Vec::from_iter(scan_at(of, range, ts, reverse).map(Result::unwrap));
                     prop_assert_eq!(rows(&overlay), rows(&whole));
                 }
-                let [shown, stored] = [&overlay, &whole].map(|of| CopiedRows::read(&**of, range, ts).unwrap());
+                let [shown, stored] = [&overlay, &whole].map(|of| CopiedRows::read(&**of, range, ts, isochrone_base::row::ColumnSet::ALL).unwrap());
                 prop_assert!(shown.iter().eq(stored.iter()) && shown.newest_seen == stored.newest_seen);
             }
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, KeyRange, Timestamp};
 
 use super::{
@@ -32,52 +33,40 @@ pub(super) fn newest_row<R: Reader + ?Sized>(
     get_data(reader, key)?.map(decode).transpose()
 }
 
-fn lost(key: &[u8]) -> Error {
+pub(super) fn lost(key: &[u8]) -> Error {
     Error::Corruption(format!("parts of the value of key {key:02x?} are missing"))
 }
 
-/// The value of a version that the reader, which does not change, shows.
+/// The value of a version, with at least these columns. `Ok(None)`: its parts are missing.
+#[inline]
+fn try_value_of<R: Reader + ?Sized>(
+    reader: &R,
+    key: &[u8],
+    held: StoredValue,
+    columns: ColumnSet,
+) -> Result<Option<Option<Bytes>>> {
+    Ok(match held {
+        StoredValue::Deletion(_) => Some(None),
+        StoredValue::Value(value, _) => Some(Some(value)),
+        StoredValue::Overflow(at, _) => at.read(reader, key)?.map(Some),
+        StoredValue::Divided(row, _) => row.read(reader, key, columns)?.map(Some),
+    })
+}
+
+/// The same for a version that the reader, which does not change, shows.
+#[inline]
 pub(super) fn value_of<R: Reader + ?Sized>(
     reader: &R,
     key: &[u8],
     held: StoredValue,
+    columns: ColumnSet,
 ) -> Result<Option<Bytes>> {
-    match held {
-        StoredValue::Deletion(_) => Ok(None),
-        StoredValue::Value(value, _) => Ok(Some(value)),
-        StoredValue::Overflow(at, _) => at.read(reader, key)?.map(Some).ok_or_else(|| lost(key)),
-    }
-}
-
-/// Looks a version up and fetches its value. On an engine the version may be collected in between, with its parts: then
-/// a second look finds what there is now.
-fn version<R: Reader + ?Sized>(
-    reader: &R,
-    key: &[u8],
-    look: impl Fn() -> Result<Option<(Timestamp, StoredValue)>>,
-) -> Result<Option<Version>> {
-    let mut missed = None;
-    loop {
-        let Some((ts, held)) = look()? else { return Ok(None) };
-        let value = match held {
-            StoredValue::Deletion(_) => None,
-            StoredValue::Value(value, _) => Some(value),
-            StoredValue::Overflow(at, _) => match at.read(reader, key)? {
-                Some(value) => Some(value),
-                None if missed == Some(at) => return Err(lost(key)),
-                None => {
-                    missed = Some(at);
-                    continue;
-                }
-            },
-        };
-        return Ok(Some(Version { ts, value }));
-    }
+    try_value_of(reader, key, held, columns)?.ok_or_else(|| lost(key))
 }
 
 /// The newest version of a key; a deletion is a version too.
 pub fn get_newest<R: Reader + ?Sized>(reader: &R, key: &[u8]) -> Result<Option<Version>> {
-    version(reader, key, || newest_row(reader, key))
+    get_at(reader, key, Timestamp::MAX)
 }
 
 /// When the newest version of a key was committed. A large value is not read.
@@ -91,10 +80,31 @@ pub fn newest_ts<R: Reader + ?Sized>(reader: &R, key: &[u8]) -> Result<Option<Ti
 /// On an engine the two steps may see different states: a version that is superseded in between is in the history by
 /// then, since it moves there in the batch that supersedes it.
 pub fn get_at<R: Reader + ?Sized>(reader: &R, key: &[u8], ts: Timestamp) -> Result<Option<Version>> {
-    version(reader, key, || match newest_row(reader, key)? {
-        Some((newest, _)) if newest > ts => history_at(reader, key, ts),
-        newest => Ok(newest),
-    })
+    get_columns_at(reader, key, ts, ColumnSet::ALL)
+}
+
+/// The same, but large columns other than these may be omitted.
+pub fn get_columns_at<R: Reader + ?Sized>(
+    reader: &R,
+    key: &[u8],
+    ts: Timestamp,
+    columns: ColumnSet,
+) -> Result<Option<Version>> {
+    // On an engine a version may be collected with its parts after it was found. Then a second look finds what there
+    // is now.
+    let mut missed = None;
+    loop {
+        let found = match newest_row(reader, key)? {
+            Some((newest, _)) if newest > ts => history_at(reader, key, ts)?,
+            newest => newest,
+        };
+        let Some((ts, held)) = found else { return Ok(None) };
+        if let Some(value) = try_value_of(reader, key, held, columns)? {
+            return Ok(Some(Version { ts, value }));
+        } else if missed.replace(ts) == Some(ts) {
+            return Err(lost(key));
+        }
+    }
 }
 
 /// The superseded version that a read at `ts` sees, without a large value.
@@ -190,6 +200,7 @@ pub struct MvccScan {
     snapshot: Arc<dyn Snapshot>,
     rows: Option<ScanIter>,
     ts: Timestamp,
+    columns: ColumnSet,
     newest_seen: Timestamp,
     skips_left: usize,
     stopped_at: Option<Bytes>,
@@ -199,6 +210,11 @@ impl MvccScan {
     /// Ends the scan early when it has passed more than so many keys without a visible row, such as deleted ones.
     pub fn skipping_at_most(self, keys: usize) -> MvccScan {
         MvccScan { skips_left: keys, ..self }
+    }
+
+    /// Large columns other than these may be omitted.
+    pub fn of_columns(self, columns: ColumnSet) -> MvccScan {
+        MvccScan { columns, ..self }
     }
 
     /// The last key that it looked at, if it ended early.
@@ -226,7 +242,7 @@ impl MvccScan {
                 None => return Ok(self.skip_key(key)),
             }
         };
-        Ok(match value_of(&*self.snapshot, &key, held)? {
+        Ok(match value_of(&*self.snapshot, &key, held, self.columns)? {
             Some(value) => Some(Row { key, ts, value }),
             None => self.skip_key(key),
         })
@@ -268,6 +284,7 @@ pub fn scan_at(snapshot: &Arc<dyn Snapshot>, range: &KeyRange, ts: Timestamp, re
         snapshot: snapshot.clone(),
         rows,
         ts,
+        columns: ColumnSet::ALL,
         newest_seen: Timestamp::MIN,
         skips_left: usize::MAX,
         stopped_at: None,

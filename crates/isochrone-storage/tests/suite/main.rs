@@ -1,5 +1,6 @@
 //! The tests of this crate, one binary so that it is linked once.
 
+mod columns;
 mod common;
 mod dead_tables;
 mod engine;

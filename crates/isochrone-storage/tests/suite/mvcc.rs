@@ -139,7 +139,13 @@ fn run(rig: &dyn Rig, ops: Vec<Op>, large: bool) {
                     .filter(|k| range.contains(k))
                     .filter_map(|k| Some((k.clone(), visible(at(&model, k, ts))?)))
                     .collect();
-                let copied = mvcc::CopiedRows::read(&*engine.snapshot(), &range, Timestamp(ts)).unwrap();
+                let copied = mvcc::CopiedRows::read(
+                    &*engine.snapshot(),
+                    &range,
+                    Timestamp(ts),
+                    isochrone_base::row::ColumnSet::ALL,
+                )
+                .unwrap();
                 let small = want.iter().take_while(|(_, (_, value))| value.len() <= PART_BYTES);
                 assert!(copied.iter().eq(small.map(|(key, (_, value))| (&key[..], &value[..]))));
                 assert_eq!(copied.next.as_ref(), want.get(copied.iter().len()).map(|(key, _)| key));

@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::stream::{StreamExt, iter};
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Key, KeyRange, version};
 use isochrone_kv::buffer::covered;
 use isochrone_kv::{self as kv, BatchRead, Lock, ScanOptions};
@@ -43,8 +44,9 @@ const LONG_PAGE_ROWS_MIN: usize = 1_024;
 #[derive(Default)]
 pub(super) struct Batches {
     pub cache: Cache,
-    /// One key or range of an index has been announced with its table: the two prefixes, for the next read.
-    next_entry: Option<(Index, Key)>,
+    /// One key or range of an index has been announced with its table: the two prefixes and the wanted
+    /// columns, for the next read.
+    next_entry: Option<(Index, Key, ColumnSet)>,
     misses: usize,
     backoffs: BTreeMap<Index, Backoff>,
 }
@@ -63,8 +65,9 @@ impl Batches {
         if let known @ Some(_) = self.cache.get(who, key) {
             return known;
         }
-        if let Some(table) = table {
-            let batch = BatchRead { table: Some(&table), ..BatchRead::keys(vec![key.to_vec()], Lock::None) };
+        if let Some((table, columns)) = table {
+            let batch =
+                BatchRead { table: Some(&table), columns, ..BatchRead::keys(vec![key.to_vec()], Lock::None) };
             Box::pin(self.read_list(cx, who, batch)).await;
             return self.cache.get(who, key);
         }
@@ -85,9 +88,9 @@ impl Batches {
             None if is_lookup(options) || table.is_some() => {}
             known => return known,
         }
-        if let Some(table) = table {
+        if let Some((table, columns)) = table {
             let entries = BatchRead::unlocked(&[], std::slice::from_ref(range), options);
-            Box::pin(self.read_list(cx, who, BatchRead { table: Some(&table), ..entries })).await;
+            Box::pin(self.read_list(cx, who, BatchRead { table: Some(&table), columns, ..entries })).await;
             return self.cache.scan(who, range, options).await;
         }
         let rows = self.plan_window(cx, &range.start)?.max(LOOKUP_ROWS_MAX);
@@ -102,20 +105,21 @@ impl Batches {
         else {
             return false;
         };
-        self.next_entry = key.first_chunk().map(|index| (*index, table.to_vec()));
+        self.next_entry = key.first_chunk().map(|index| (*index, table.to_vec(), batch.columns));
         true
     }
 
     /// The table whose rows should come with the entries that are read now.
-    fn table_of_entry(&mut self, cx: &Context, key: &[u8]) -> Option<Key> {
-        let (index, table) = self.next_entry.take()?;
+    fn table_of_entry(&mut self, cx: &Context, key: &[u8]) -> Option<(Key, ColumnSet)> {
+        let (index, table, columns) = self.next_entry.take()?;
         (key.starts_with(&index) && cx.has(version::INDEX_LOOKUPS) && cx.coordinator.client.is_remote(key))
-            .then_some(table)
+            .then_some((table, columns))
     }
 
     /// Asks each shard once for its keys and ranges, without locks.
     pub async fn read_list(&mut self, cx: &Context, who: ReadAs, batch: BatchRead<'_>) {
-        let BatchRead { keys, ranges, options, table, .. } = batch;
+        let BatchRead { keys, ranges, options, table, columns, .. } = batch;
+        let who = ReadAs { columns: cx.columns(columns), ..who };
         let (client, memory) = (&*cx.coordinator.client, cx.new_account());
         let kept_bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / SHARE_DIVISOR);
         let followed = self.cache.followed_rows(who);

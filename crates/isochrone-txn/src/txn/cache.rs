@@ -74,6 +74,11 @@ pub(super) fn is_lookup(options: ScanOptions) -> bool {
     !options.reverse && options.rows_max <= LOOKUP_ROWS_MAX
 }
 
+/// An answer may lack large columns that a later reader wants, so that one has to look.
+fn is_same_snapshot(reader: ReadAs, who: ReadAs) -> bool {
+    ReadAs { columns: who.columns, ..reader } == who
+}
+
 impl Cache {
     /// The answer to a point read. The version is at most as new as it says.
     pub fn get(&mut self, who: ReadAs, key: &[u8]) -> Option<Option<Seen>> {
@@ -109,7 +114,7 @@ impl Cache {
         let mut is_counted = false;
         for at in (0..self.0.len()).rev() {
             let (reader, batch) = &mut self.0[at];
-            if *reader != who || is_counted && matches!(batch, Batch::List(_)) {
+            if !is_same_snapshot(*reader, who) || is_counted && matches!(batch, Batch::List(_)) {
                 continue;
             }
             let answer = ask(batch);
@@ -127,7 +132,9 @@ impl Cache {
     /// The rows that have come with the last batch of entries.
     pub fn followed_rows(&self, who: ReadAs) -> Option<&List> {
         match self.0.last()? {
-            (reader, Batch::List(list)) if *reader == who && list.follows_entries => Some(list),
+            (reader, Batch::List(list)) if is_same_snapshot(*reader, who) && list.follows_entries => {
+                Some(list)
+            }
             _ => None,
         }
     }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
-use isochrone_base::{Timestamp, TxnId, bank};
+use isochrone_base::row::ColumnSet;
+use isochrone_base::{Timestamp, TxnId, bank, version};
 use isochrone_kv::{Error, Isolation, TxnOptions};
 use isochrone_shard::api::{self, BoxFuture, ReadAs, ReadSpan};
 
@@ -36,7 +37,12 @@ impl Context {
     }
 
     pub fn who(&self, ts: Timestamp, uncertain_to: Timestamp) -> ReadAs {
-        ReadAs { txn: self.id, ts, uncertain_to: uncertain_to.max(ts), observed: Timestamp::MIN }
+        ReadAs { uncertain_to: uncertain_to.max(ts), ..ReadAs::exactly(self.id, ts) }
+    }
+
+    /// The columns to ask the shards for, when these are wanted.
+    pub fn columns(&self, wanted: ColumnSet) -> ColumnSet {
+        if self.has(version::LARGE_COLUMNS) { wanted } else { ColumnSet::ALL }
     }
 
     pub fn new_account(&self) -> Account {

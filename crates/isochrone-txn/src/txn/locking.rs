@@ -73,13 +73,13 @@ impl Txn {
     /// Locks a row and reads it.
     pub(super) async fn get_locked(&mut self, request: Request<'_>) -> Result<Found, Error> {
         let Request { key, mode, .. } = request;
-        if let Some(own) = self.writes.get(key)? {
+        if let Some(mut own) = self.writes.get(key)? {
             if self.locks.may_need(key, mode)
                 && (request.wait_max.is_zero() || !self.lock_announced(request).await)
             {
                 self.lock_unread(request).await?;
             }
-            return Ok(own.into());
+            return self.complete(key, own.as_mut()).await.map(|()| own.into());
         }
         self.reads.begin(KeyRange::point(key)); // X1
         let held = self.locks.held(key);
@@ -102,7 +102,7 @@ impl Txn {
     }
 
     async fn read_locked(&mut self, request: Request<'_>) -> Result<Row, Error> {
-        let (who, mut is_newer) = (self.at_snapshot(), false);
+        let (who, mut is_newer) = (self.reader(), false);
         let granted = if !request.wait_max.is_zero() && self.lock_announced(request).await {
             Granted::Unchanged
         } else if self.cx.options.isolation == Isolation::RepeatableRead {
@@ -110,7 +110,7 @@ impl Txn {
                 // A row that has changed already is a conflict, and its holder is not waited for.
                 Err(Error::LockTimeout(_)) => {
                     is_newer = Box::pin(self.read_changed(request, None, false)).await?.is_newer;
-                    self.request_lock(self.at_snapshot(), request).await?
+                    self.request_lock(self.reader(), request).await?
                 }
                 granted => granted?,
             }
@@ -169,7 +169,8 @@ impl Txn {
 
     /// The newest version, at a timestamp of its own.
     async fn read_newest(&mut self, key: &[u8]) -> Result<Row, Error> {
-        let read = self.cx.at_present(|who| self.cx.coordinator.client.get(who, key)).await?;
+        let (client, columns) = (&self.cx.coordinator.client, self.columns);
+        let read = self.cx.at_present(|who| client.get(ReadAs { columns, ..who }, key)).await?;
         Ok(self.row_of_present(read))
     }
 
@@ -227,7 +228,10 @@ impl Txn {
         let (held, mode) =
             (self.locks.held(key), mode_of(&self.cx, Lock::Delete).unwrap_or(LockMode::Update));
         match self.writes.get(key)? {
-            Some(Some(value)) => return Ok(Claim::Taken { value, after_snapshot: false }),
+            Some(Some(mut value)) => {
+                self.complete(key, Some(&mut value)).await?;
+                return Ok(Claim::Taken { value, after_snapshot: false });
+            }
             Some(None) => return self.lock(key, mode).await.map(|()| Claim::Free),
             None if held == Some(mode) && self.reads.is_claimed(key) => return Ok(Claim::Free),
             None => {}

@@ -17,8 +17,8 @@ impl Txn {
         if columns.is_none() && self.is_checked_entry(key) {
             return Box::pin(self.scan_entry(key, validate)).await;
         }
-        if let Some(own) = self.writes.get(key)? {
-            return Ok(own);
+        if let Some(mut own) = self.writes.get(key)? {
+            return self.complete(key, own.as_mut()).await.map(|()| own);
         }
         let tracked = !validate.is_peek() && self.tracks_reads();
         if tracked {
@@ -37,11 +37,13 @@ impl Txn {
 
     /// The committed row at the snapshot, which may have to move for it.
     pub(super) async fn read_at_snapshot(&mut self, key: &[u8]) -> Result<Option<Seen>, Error> {
-        if let Some(seen) = self.batches.get(&self.cx, self.at_snapshot(), key).await {
+        if let Some(seen) = self.batches.get(&self.cx, self.reader(), key).await
+            && !seen.as_ref().is_some_and(|seen| self.columns.is_missing_from(key, &seen.value))
+        {
             return Ok(seen);
         }
         for _ in 0..MOVES_MAX {
-            let who = self.at_snapshot();
+            let who = self.reader();
             let client = &self.cx.coordinator.client;
             match client.get(who, key).await {
                 Ok(seen) => return Ok(seen),
@@ -83,7 +85,7 @@ impl Txn {
             if let Some((last, _)) = page.rows.last().filter(|_| tracked) {
                 self.reads.scanned(page.rows.len(), last);
             }
-            let page = self.writes.overlay(&range, page, options)?;
+            let page = self.with_own_writes(&range, page, options).await?;
             if tracked {
                 // Rows that were looked at but are left for the next page are not read yet.
                 let covered = covered(&range, page.rest.as_ref(), options.reverse);
@@ -94,7 +96,7 @@ impl Txn {
                 }
                 self.reads.columns_of_span(covered, page.rows.len(), self.snapshot.ts(), columns);
             }
-            self.batches.read_next_page(&self.cx, self.at_snapshot(), &page, options);
+            self.batches.read_next_page(&self.cx, self.reader(), &page, options);
             match page.rest {
                 Some(rest) if page.rows.is_empty() => range = rest,
                 _ => return Ok(page),
@@ -102,6 +104,20 @@ impl Txn {
             // Millions of deleted rows may follow.
             tokio::task::yield_now().await;
         }
+    }
+
+    /// R7.
+    async fn with_own_writes(
+        &mut self,
+        range: &KeyRange,
+        page: api::Page,
+        options: ScanOptions,
+    ) -> Result<Page, Error> {
+        let mut page = self.writes.overlay(range, page, options)?;
+        if self.writes.has_partial_rows {
+            Box::pin(self.complete_page(&mut page, range, options.reverse)).await?;
+        }
+        Ok(page)
     }
 
     /// Reads one entry of a secondary index with the checks of a scan (X13).
@@ -130,7 +146,7 @@ impl Txn {
             let (page, _) = self.cx.at_present(scan).await?;
             self.check_newest(&range.start, page.newest).await?;
             self.snapshot.before_answer(&self.cx, page.newest).await?;
-            let page = self.writes.overlay(&range, page, options)?;
+            let page = self.with_own_writes(&range, page, options).await?;
             match page.rest {
                 Some(rest) if page.rows.is_empty() => range = rest,
                 _ => return Ok((page, since)),
@@ -162,18 +178,20 @@ impl Txn {
             };
             self.check_newest(&range.start, page.newest).await?;
             self.snapshot.before_answer(&self.cx, page.newest).await?;
-            pages.push(self.writes.overlay(range, page, options)?);
+            pages.push(self.with_own_writes(range, page, options).await?);
         }
         Ok((pages, since))
     }
 
     /// As [`Txn::read_at_snapshot`], for a page.
     async fn scan_page(&mut self, range: &KeyRange, options: ScanOptions) -> Result<api::Page, Error> {
-        if let Some(page) = self.batches.scan(&self.cx, self.at_snapshot(), range, options).await {
+        if let Some(page) = self.batches.scan(&self.cx, self.reader(), range, options).await
+            && !page.rows.iter().any(|(key, value)| self.columns.is_missing_from(key, value))
+        {
             return Ok(page);
         }
         for _ in 0..MOVES_MAX {
-            let who = self.at_snapshot();
+            let who = self.reader();
             let client = &self.cx.coordinator.client;
             let scan = || client.scan(who, range, options.reverse, options.rows_max, SCAN_BYTES_MAX);
             match self.cx.coordinator.attempts(scan, || false).await {

@@ -4,6 +4,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
+use isochrone_base::row::{self, ColumnSet};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, version};
 use isochrone_kv::{
     BatchRead, Claim, Columns, Error, Found, Isolation, KvTxn, Lock, Offer, Page, Read, Savepoint,
@@ -31,6 +32,7 @@ impl Txn {
     ) -> BoxFuture<'a, Result<Found, Error>> {
         Box::pin(async move {
             self.start().await?;
+            self.columns = self.cx.columns(validate.column_set());
             if !validate.is_peek() {
                 self.count()?;
                 self.wait_for_permit(key, true).await;
@@ -45,10 +47,12 @@ impl Txn {
         lock: Lock,
         only_if: LockIf,
         waits: bool,
+        columns: ColumnSet,
     ) -> BoxFuture<'a, Result<Found, Error>> {
         let Some(mode) = mode_of(&self.cx, lock) else { return self.read_unlocked(key, Validate::Rows) };
         Box::pin(async move {
             self.start_on_key(true).await?;
+            self.columns = self.cx.columns(columns);
             let mut request = self.lock_request(key, mode, Some(only_if));
             match waits {
                 true => self.wait_for_permit(key, false).await,
@@ -159,14 +163,14 @@ impl KvTxn for Txn {
     }
 
     fn read<'a>(&'a mut self, key: &'a [u8], how: Read) -> BoxFuture<'a, Result<Found, Error>> {
+        // At SERIALIZABLE the absence is validated, and waiting for who inserts the row saves a conflict.
+        let of_a_row = if self.cx.is_serializable() { LockIf::Always } else { LockIf::Present };
         match how {
             Read::Unlocked(validate) => self.read_unlocked(key, validate),
-            // At SERIALIZABLE the absence is validated, and waiting for who inserts the row saves a conflict.
-            Read::LockRow(lock) if !self.cx.is_serializable() => {
-                self.read_with_lock(key, lock, LockIf::Present, true)
-            }
-            Read::LockKey(lock) | Read::LockRow(lock) => self.read_with_lock(key, lock, LockIf::Always, true),
-            Read::TryLockRow(lock) => self.read_with_lock(key, lock, LockIf::Present, false),
+            Read::LockKey(lock) => self.read_with_lock(key, lock, LockIf::Always, true, ColumnSet::ALL),
+            Read::LockRow(lock) => self.read_with_lock(key, lock, of_a_row, true, ColumnSet::ALL),
+            Read::LockColumns(lock, columns) => self.read_with_lock(key, lock, of_a_row, true, columns),
+            Read::TryLockRow(lock) => self.read_with_lock(key, lock, LockIf::Present, false, ColumnSet::ALL),
             Read::Newest(lock) => Box::pin(async move {
                 self.start_on_key(lock != Lock::None).await?;
                 self.get_present(key, mode_of(&self.cx, lock)).await.map_err(|e| self.fail(e))
@@ -182,6 +186,7 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Page, Error>> {
         Box::pin(async move {
             self.start().await?;
+            self.columns = self.cx.columns(validate.column_set());
             if !validate.is_peek() {
                 self.wait_for_permit(&range.start, false).await;
             }
@@ -294,7 +299,11 @@ impl KvTxn for Txn {
 
     fn write(&mut self, key: Key, write: Write) -> Result<(), Error> {
         let value = match write {
-            Write::Value(value) => value,
+            Write::Value(value) => {
+                self.writes.has_partial_rows |=
+                    value.as_ref().is_some_and(|value| row::is_partial(&key, value));
+                value
+            }
             Write::Entry(value) => {
                 self.note_entry(&key);
                 value

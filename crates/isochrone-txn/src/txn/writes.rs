@@ -20,6 +20,8 @@ pub(super) struct Writes {
     pub staged_bytes: usize,
     /// Its first write is an edit (R46).
     pub has_edit: bool,
+    /// Some have omitted large columns.
+    pub has_partial_rows: bool,
     /// The table and the lane of the last row id.
     pub last_lane: Option<(u32, i64)>,
 }

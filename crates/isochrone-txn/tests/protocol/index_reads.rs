@@ -98,6 +98,7 @@ async fn offer(txn: &mut dyn KvTxn, value: u16) -> Result<bool, Error> {
         ts: txn.read_ts(),
         uncertain_to: txn.uncertain_to(),
         observed: Timestamp::MIN,
+        columns: isochrone_base::row::ColumnSet::ALL,
     };
     let computed = Computed { output: Bytes::new(), rows: 1, cuts: Vec::new(), newest: who.ts };
     txn.accept(&Offer { who, covered: KeyRange::point(&key(1, value)), computed }, None).await

@@ -68,6 +68,7 @@ impl<'a> Cell<'a> {
         let (&kind, mut rest) = bytes.split_first()?;
         Some(match kind {
             tag::NULL => Cell::Null,
+            tag::OMITTED => return None,
             tag::FALSE | tag::TRUE => Cell::Bool(kind == tag::TRUE),
             tag::INT2..=tag::INT8 | tag::DATE => Cell::Int(kind, row::take_zigzag(&mut rest).ok()?),
             tag::TIMESTAMP | tag::TIMESTAMPTZ => Cell::Int(kind, i64::from_le_bytes(*rest.first_chunk()?)),

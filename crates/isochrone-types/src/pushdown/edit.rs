@@ -3,15 +3,17 @@
 //!     edit   = 0 value | 1 program | 2 program assignment.. program        insert, delete, update
 //!     assignment = id 0 value | id 1 oid modifier not-NULL
 //!
-//! As for programs (PD1), an edit gives what the executor would write, or nothing.
+//! As for programs (PD1), an edit gives what the executor would write, or nothing. It gives nothing if it needs a
+//! column that the row omits.
 
 use isochrone_base::Bytes;
 use isochrone_base::codec::{Reader, put_bytes, put_u64};
+use isochrone_base::row::{PARTIAL, WHOLE, omitted};
 
 use super::{NODES_MAX, Program, split_answer};
 use crate::cast::cast_number;
 use crate::fit::misfit;
-use crate::row::{self, decode_value, encode_value, put_varint, skip_value, take_varint};
+use crate::row::{decode_value, encode_value, put_varint, skip_value, take_varint};
 use crate::{Datum, Type};
 
 /// Largest edit, and largest row that it changes. Nothing interrupts the work on them.
@@ -82,8 +84,8 @@ fn put_assigned(out: &mut Vec<u8>, (id, source): &(u32, Source), computed: &mut 
 
 /// The row with these columns in place of its own.
 fn assign(row: &[u8], assignments: &[(u32, Source)], mut computed: &[u8]) -> Option<Vec<u8>> {
-    let [row::VERSION, rest @ ..] = row else { return None };
-    let (mut rest, mut out, mut left) = (rest, vec![row::VERSION], assignments.iter().peekable());
+    let [form @ (WHOLE | PARTIAL), rest @ ..] = row else { return None };
+    let (mut rest, mut out, mut left) = (rest, vec![*form], assignments.iter().peekable());
     while !rest.is_empty() {
         let column = rest;
         let id = take_varint(&mut rest).ok()?;
@@ -98,6 +100,9 @@ fn assign(row: &[u8], assignments: &[(u32, Source)], mut computed: &[u8]) -> Opt
         }
     }
     left.try_for_each(|next| put_assigned(&mut out, next, &mut computed))?;
+    if *form == PARTIAL && omitted(&out).next().is_none() {
+        out[0] = WHOLE;
+    }
     Some(out)
 }
 
@@ -248,7 +253,7 @@ mod tests {
         let number = |n: i64| Datum::Numeric(n.into());
         let assigned = |n| {
             let source = Source::Computed { ty: Type::Numeric(Some((3, -1))), not_null: false };
-            let (mut computed, mut row) = (Vec::new(), vec![row::VERSION]);
+            let (mut computed, mut row) = (Vec::new(), vec![WHOLE]);
             encode_value(&number(n), &mut computed);
             put_assigned(&mut row, &(1, source), &mut &computed[..]).map(|()| decode_row_all(&row).unwrap())
         };

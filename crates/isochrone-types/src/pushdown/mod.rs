@@ -20,6 +20,7 @@ mod reduce;
 mod tests;
 mod vector;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_base::version;
 
 pub use self::bloom::Bloom;
@@ -168,6 +169,14 @@ impl Expr {
 }
 
 impl Program {
+    /// The columns that it takes from the value of a row.
+    pub fn stored_columns(&self) -> ColumnSet {
+        ColumnSet::of(self.columns.iter().filter_map(|column| match column {
+            Column::Stored(id, _) => Some(u64::from(*id)),
+            Column::Key(_) | Column::Entry(_) => None,
+        }))
+    }
+
     /// The cluster version from which it may be sent.
     pub fn since(&self) -> u32 {
         let mut exprs = Vec::from_iter(&self.filters);

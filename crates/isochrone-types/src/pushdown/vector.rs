@@ -4,6 +4,8 @@
 
 use std::cell::OnceCell;
 
+use isochrone_base::row::{PARTIAL, WHOLE};
+
 use super::cell::{Cell, trim_blanks};
 use super::{Column, Expr, OUTPUT_BYTES_MAX, Op, StoredRow};
 use crate::function::like;
@@ -105,7 +107,7 @@ impl<'a> Selection<'a> {
             return Some(());
         }
         for &at in &self.rows {
-            let value @ [row::VERSION, ..] = rows[at].1 else { return None };
+            let value @ [WHOLE | PARTIAL, ..] = rows[at].1 else { return None };
             let mut rest = &value[self.walked[at] as usize..];
             for &(id, column) in &self.unlocated[..count] {
                 if let Some(found) = row::seek_column(&mut rest, id).ok()? {

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 
+use isochrone_base::row::ColumnSet;
 use isochrone_kv::{BatchRead, Lock};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::node::Exprs;
@@ -35,8 +36,13 @@ async fn lock(
     let shown = row_of(slots, input);
     let Some((oid, key)) = locate(&shown) else { return Ok(None) };
     let member = writer.open(oid, x).await?;
-    let locked =
-        lock_found(&member.writer.rows, (key, mode), |row| member.root_row(row, key) == shown, x).await?;
+    let locked = lock_found(
+        &member.writer.rows,
+        (key, mode, ColumnSet::ALL),
+        |row| member.root_row(row, key) == shown,
+        x,
+    )
+    .await?;
     if x.state.written_by_routines.contains(&oid) && x.written_by_statement(key)? {
         return Err(already_modified());
     }

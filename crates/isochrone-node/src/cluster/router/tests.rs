@@ -178,6 +178,7 @@ async fn who_has_no_replica_any_more_costs_a_hop() {
         ts: Timestamp::from_micros(9),
         uncertain_to: Timestamp::MAX,
         observed: Timestamp::MIN,
+        columns: isochrone_base::row::ColumnSet::ALL,
     };
     let asked = || network.take_asked();
     for expected in [vec![1, 3], vec![3]] {

@@ -148,6 +148,7 @@ impl Planner<'_, '_> {
             reverse: direction.reverse,
             is_ordered: access.order.groups >= 2.0,
             swaps_nulls: direction.swaps_nulls,
+            used: None,
             reader: TableReader::new(&t.table, index.number, access.covering, &columns)?,
             columns,
             filter: None,

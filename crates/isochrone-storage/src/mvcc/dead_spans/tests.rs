@@ -60,7 +60,9 @@ impl Table {
             // The forward reads below would learn what the reverse scan has left.
             return;
         }
-        let copy = |snapshot: &dyn Snapshot| CopiedRows::read(snapshot, range, ts).unwrap();
+        let copy = |snapshot: &dyn Snapshot| {
+            CopiedRows::read(snapshot, range, ts, isochrone_base::row::ColumnSet::ALL).unwrap()
+        };
         assert!(copy(&*view).iter().eq(copy(&*plain).iter()));
         let changes = |reader: &dyn Reader| {
             let interval = Position::at(ts.next())..Position::at(Timestamp(self.now + 1));

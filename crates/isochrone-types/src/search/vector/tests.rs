@@ -74,7 +74,7 @@ proptest! {
                 Metric::Hamming | Metric::Jaccard => crate::scalars::bits::of(elements.iter().map(|x| *x > 0.0)),
                 _ => value(kind, elements),
             });
-            let mut row = vec![crate::row::VERSION, 1];
+            let mut row = vec![isochrone_base::row::WHOLE, 1];
             crate::row::encode_value(&a, &mut row);
             let expected = Expr::Const(Datum::Float8(metric.between(&b, &a).unwrap()));
             let program = Program {
