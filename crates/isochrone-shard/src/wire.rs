@@ -34,8 +34,8 @@ pub const VERSION: u8 = 1;
 pub const VERSION_STAGED: u8 = 2;
 /// Version of the forms that cluster version 3 has added.
 pub const VERSION_OBSERVED: u8 = 3;
-/// That of reads which name their columns, from cluster version 4. The number before it is that of grants.
-const VERSION_COLUMNS: u8 = 5;
+/// That of reads which name their columns, and of grants.
+const VERSION_COLUMNS: u8 = 4;
 
 /// A call of [`ShardClient`].
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -1,6 +1,6 @@
 //! A request for a grant goes in front of its read, and a grant in front of the answer.
 //!
-//!     version 4 | fields | the request or answer, with its own version
+//!     version 4 | kind 0 | fields | the request or answer, with its own version
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, ShardId};
@@ -8,18 +8,18 @@ use isochrone_base::{Bytes, ShardId};
 use super::{put_bool, put_duration, put_list, take_bool, take_duration, take_list};
 use crate::reads::grants::{Grant, GrantRequest, IndexId};
 
-/// The version of the encoding that cluster version 4 has added.
-const VERSION_GRANTS: u8 = 4;
+/// No request or answer has this kind.
+const PREFIX: [u8; 2] = [super::VERSION_COLUMNS, 0];
 
-/// Takes what begins with [`VERSION_GRANTS`] off a message.
+/// Takes what begins with [`PREFIX`] off a message.
 fn split_off<T>(
     message: Bytes,
     take: impl FnOnce(&mut Reader) -> Result<T, DecodeError>,
 ) -> Result<(Option<T>, Bytes), DecodeError> {
-    if message.first() != Some(&VERSION_GRANTS) {
+    if !message.starts_with(&PREFIX) {
         return Ok((None, message));
     }
-    let mut r = Reader::new(message.slice(1..));
+    let mut r = Reader::new(message.slice(PREFIX.len()..));
     Ok((Some(take(&mut r)?), r.take(r.remaining())?))
 }
 
@@ -27,7 +27,7 @@ impl GrantRequest {
     /// Appends it. Its read has to follow.
     pub fn put(&self, out: &mut Vec<u8>) {
         let GrantRequest { shard, epoch, applied, index, ts, is_snapshot, incarnation } = *self;
-        out.push(VERSION_GRANTS);
+        out.extend(PREFIX);
         for number in [shard.0, epoch, applied, index.table.into(), index.index.into(), incarnation] {
             put_u64(out, number);
         }
@@ -57,7 +57,7 @@ impl GrantRequest {
 impl Grant {
     /// Appends it. The answer has to follow.
     pub fn put(&self, out: &mut Vec<u8>) {
-        out.push(VERSION_GRANTS);
+        out.extend(PREFIX);
         put_bool(out, matches!(self, Grant::Lease { .. }));
         match self {
             Grant::Snapshot { lacking } => put_list(out, lacking, |out, key| put_bytes(out, key)),
@@ -90,7 +90,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_bytes_are_refused_or_come_back(bytes in vec(prop_oneof![0u8..3, any::<u8>()], 0..48)) {
-            let message = Bytes::from([&[VERSION_GRANTS], &bytes[..]].concat());
+            let message = Bytes::from([&PREFIX[..], &bytes[..]].concat());
             if let Ok((Some(request), rest)) = GrantRequest::split_off(message.clone()) {
                 let mut out = Vec::new();
                 request.put(&mut out);
