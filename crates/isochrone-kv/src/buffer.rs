@@ -385,7 +385,8 @@ mod tests {
             for (k, v) in before {
                 buffer.put(vec![k], v.map(|n| Bytes::from(vec![0; n]))).unwrap();
             }
-            let (writes, bytes) = (buffer.writes.clone(), buffer.bytes);
+            let entries = |buffer: &WriteBuffer| Vec::from_iter(buffer.writes.iter().map(|(k, w)| (k.to_vec(), w.clone())));
+            let (writes, bytes) = (entries(&buffer), buffer.bytes);
             let mark = buffer.savepoint();
             for (k, v) in after {
                 buffer.put(vec![k], v.map(|n| Bytes::from(vec![1; n]))).unwrap();
@@ -393,9 +394,9 @@ mod tests {
                 prop_assert_eq!(buffer.bytes, sum);
             }
             buffer.hide(mark);
-            prop_assert!(buffer.range(&KeyRange::all()).eq(writes.iter().map(|(k, w)| (k, &w.value))));
+            prop_assert!(buffer.range(&KeyRange::all()).eq(writes.iter().map(|(k, w)| (&k[..], &w.value))));
             buffer.rollback_to(mark);
-            prop_assert_eq!(&buffer.writes, &writes);
+            prop_assert_eq!(entries(&buffer), writes);
             prop_assert_eq!(buffer.bytes, bytes);
         }
     }

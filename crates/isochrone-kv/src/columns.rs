@@ -82,10 +82,13 @@ impl ColumnReads {
         if self.points.len() == POINTS_MAX {
             return false;
         }
-        self.points.entry(key).and_modify(|read| read.columns.add(columns)).or_insert_with(|| {
-            self.bytes += key.len() + READ_BYTES;
-            ColumnRead { columns, since }
-        });
+        match self.points.get_mut(key) {
+            Some(read) => read.columns.add(columns),
+            None => {
+                self.bytes += key.len() + READ_BYTES;
+                self.points.insert(key, ColumnRead { columns, since });
+            }
+        }
         true
     }
 

@@ -220,7 +220,7 @@ impl Table<'_> {
             if owner.txn == txn || !span.mode.blocks(mode) || *key < **first || *key > **last {
                 continue;
             }
-            let held = self.held.of(key).entry(key).or_default();
+            let held = self.held.of(key).get_or_insert_with(key, Box::default);
             // With a queue it could close a cycle unseen (RW2); and then it has not locked this row in this mode.
             let nobody_waits = !held.queue.iter().any(|w| span.mode.blocks(w.mode));
             if !span.mode.is_implied_by(held.mode_of(owner.txn))

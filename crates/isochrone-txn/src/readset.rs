@@ -26,7 +26,6 @@
 //!   RS7  A floor is no read. It is not validated and gives no write a `seen`, but if its key is read later,
 //!        then that is known at least up to the floor.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
@@ -266,12 +265,12 @@ impl ReadSet {
     /// A row was read. True: it was not locked before.
     pub fn point(&mut self, key: impl AsRef<[u8]>, seen: Timestamp, locked: bool) -> bool {
         self.pending = None;
-        match self.points.entry(key.as_ref()) {
-            Entry::Occupied(point) if point.get().locked => return false, // RS2
-            Entry::Occupied(mut point) => _ = point.insert(Point::read(seen.max(point.get().seen), locked)),
-            Entry::Vacant(point) => {
+        match self.points.get_mut(key.as_ref()) {
+            Some(point) if point.locked => return false, // RS2
+            Some(point) => *point = Point::read(seen.max(point.seen), locked),
+            None => {
                 self.bytes += key.as_ref().len() + ITEM_BYTES;
-                point.insert(Point::read(seen, locked));
+                self.points.insert(key.as_ref(), Point::read(seen, locked));
                 self.keep_bound();
             }
         }

@@ -56,7 +56,7 @@ impl LockManager {
         for some in locks.chunks(ADOPTED_AT_ONCE) {
             let mut t = self.lock_table();
             for MovedLock { owner, key, mode, span } in some {
-                let held = t.held.of(key).entry(key).or_default();
+                let held = t.held.of(key).get_or_insert_with(key, Box::default);
                 if bank::has("first-reclaim-wins") && !held.allows(owner.txn, *mode) {
                     continue;
                 }

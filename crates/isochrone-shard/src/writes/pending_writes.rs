@@ -168,7 +168,7 @@ impl PendingWrites {
             }
         }
         for key in what.keys() {
-            self.points.entry(key).or_default().push(what.clone());
+            self.points.get_or_insert_with(key, Vec::new).push(what.clone());
         }
     }
 

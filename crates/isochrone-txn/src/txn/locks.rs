@@ -280,7 +280,7 @@ impl Locks {
             self.escalated = Some(self.escalated.map_or(mode, |held| held.min(mode)));
         }
         for key in if escalate { &keys[..1] } else { keys } {
-            let before = *self.keys.entry(key).or_default(); // X3
+            let before = *self.keys.get_or_insert_with(key, || None); // X3
             self.undo.push(|| Undo::Lock(key.clone(), before));
         }
         let Ok(granted) = client.lock_many(cx.id, keys, mode, ts, escalate).await else {
@@ -290,7 +290,7 @@ impl Locks {
             let before = self.keys.get(key).copied().flatten();
             // A row that has changed is asked for again by itself, which moves the snapshot.
             if !locked.waited && (!escalate || *key == keys[0]) {
-                let held = self.keys.entry(key).or_default();
+                let held = self.keys.get_or_insert_with(key, || None);
                 *held = Some(mode.on_top_of(*held));
             }
             self.announced.locked.push_back(LockedAhead { since: (!locked.waited).then_some(ts), before });
