@@ -117,6 +117,10 @@ pub const READ_GRANTS: u32 = 4;
 pub const INDEX_LOOKUPS: u32 = 4;
 /// Large columns lie apart from their rows, and reads and writes may omit them.
 pub const LARGE_COLUMNS: u32 = 4;
+/// New rows travel in the log as blocks of a table, and tables have the timestamps of such blocks.
+pub const LOADS: u32 = 4;
+/// Tables record their dead rows, and a deletion leaves no marker in the history.
+pub const EXPIRY: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -6,6 +6,7 @@ use std::ops::Bound;
 use isochrone_base::{Bytes, Key, KeyRange};
 
 use crate::sorted_run::SortedRun;
+use crate::table::{Blocks, Load};
 
 /// What the keys begin with that a tree keeps for itself.
 pub(crate) const RESERVED_PREFIX: &[u8] = b"\0range";
@@ -23,8 +24,10 @@ pub fn bounds(range: &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
 /// They are kept in key order. A memtable inserts faster that way, and a writer can look up its earlier writes.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// These three count in their order: a later write of a key wins. No range or run is empty.
+    /// These four count in their order: a later write of a key wins. No range or run is empty.
     ranges: Vec<KeyRange>,
+    /// They do not overlap.
+    loads: Vec<Load>,
     runs: Vec<SortedRun>,
     ops: BTreeMap<Key, Option<Bytes>>,
     bytes: usize,
@@ -69,13 +72,39 @@ impl Batch {
     pub(crate) fn puts_in(&self, range: &KeyRange) -> bool {
         self.ops.range::<[u8], _>(bounds(range)).any(|(_, value)| value.is_some())
             || self.runs.iter().any(|run| run.has_key_in(range))
+            || self.loads.iter().any(|load| load.range.overlaps(range))
     }
 
-    /// Does it write or delete a key of this range, which is not empty?
+    /// May it write or delete a key of this range, which is not empty?
     pub fn touches(&self, range: &KeyRange) -> bool {
+        self.has_rows_in(range)
+            || self.loads.iter().any(|load| load.range.overlaps(range))
+            || self.ranges.iter().any(|deleted| deleted.overlaps(range))
+    }
+
+    fn has_rows_in(&self, range: &KeyRange) -> bool {
         self.ops.range::<[u8], _>(bounds(range)).next().is_some()
             || self.runs.iter().any(|run| run.has_key_in(range))
-            || self.ranges.iter().any(|deleted| deleted.overlaps(range))
+    }
+
+    /// Sets all keys of some blocks. Each value begins with the stamp, most significant byte first. On disk that
+    /// needs format [`isochrone_base::version::LOADS`].
+    pub fn put_blocks(&mut self, blocks: Blocks, stamp: u64) {
+        let load = Load { blocks, stamp, seqno: 0 };
+        if self.touches(&load.range) {
+            return self.put_run(load.to_run());
+        }
+        self.bytes += load.plain_bytes as usize;
+        self.loads.push(load);
+    }
+
+    /// Takes those loads out that can stay as they are, and makes runs of the others.
+    pub(crate) fn take_loads(&mut self, mut may_stay: impl FnMut(&KeyRange) -> bool) -> Vec<Load> {
+        let mut loads = std::mem::take(&mut self.loads);
+        let others = loads.extract_if(.., |load| self.has_rows_in(&load.range) || !may_stay(&load.range));
+        let runs = Vec::from_iter(others.map(|load| load.to_run()));
+        self.runs.splice(..0, runs);
+        loads
     }
 
     /// Sets all keys of a run, none of which is empty or reserved.
@@ -96,8 +125,9 @@ impl Batch {
         &self.runs
     }
 
-    /// Turns the runs into writes of single keys.
+    /// Turns the loads and runs into writes of single keys.
     fn dissolve_runs(&mut self) {
+        self.take_loads(|_| false);
         for run in std::mem::take(&mut self.runs).iter().rev() {
             for (key, value) in run.iter() {
                 self.ops.entry(key.to_vec()).or_insert_with(|| Some(Bytes::copy_from_slice(value)));
@@ -115,7 +145,8 @@ impl Batch {
         let is_in_range = || self.ranges.iter().any(|range| range.contains(key));
         let in_run =
             || self.runs.iter().rev().find_map(|run| run.get(key)).map(|v| Some(Bytes::copy_from_slice(v)));
-        self.ops.get(key).cloned().or_else(in_run).or_else(|| is_in_range().then_some(None))
+        let in_load = || self.loads.iter().find_map(|load| load.get(key)).map(Some);
+        self.ops.get(key).cloned().or_else(in_run).or_else(in_load).or_else(|| is_in_range().then_some(None))
     }
 
     /// Takes over the writes of another batch; they win over the ones already here.
@@ -128,12 +159,13 @@ impl Batch {
 
     /// Keys written, about.
     pub fn len(&self) -> usize {
-        self.ops.len() + self.runs.iter().map(SortedRun::len).sum::<usize>()
+        let loaded = self.loads.iter().map(|load| load.hashes.len());
+        self.ops.len() + self.runs.iter().map(SortedRun::len).chain(loaded).sum::<usize>()
     }
 
     /// Nothing to write?
     pub fn is_empty(&self) -> bool {
-        self.ops.is_empty() && self.runs.is_empty() && self.ranges.is_empty()
+        self.ops.is_empty() && self.runs.is_empty() && self.loads.is_empty() && self.ranges.is_empty()
     }
 
     /// Bytes of keys and values put in (overwritten ones are counted too).
@@ -155,7 +187,8 @@ impl Batch {
     /// Refuses keys that a tree cannot hold.
     pub fn check(&self) -> crate::Result<()> {
         let is_reserved = |key: &Key| key.starts_with(RESERVED_PREFIX);
-        if self.ranges.iter().any(|range| range.contains(RESERVED_PREFIX) || is_reserved(&range.start)) {
+        let mut ranges = self.ranges.iter().chain(self.loads.iter().map(|load| &load.range));
+        if ranges.any(|range| range.contains(RESERVED_PREFIX) || is_reserved(&range.start)) {
             return Err(crate::Error::ReservedKey);
         }
         let mut lengths = self.runs.iter().flat_map(SortedRun::iter).map(|(key, _)| key.len());

@@ -14,4 +14,10 @@ isochrone_base::bugs! {
     "deletion-dropped-early" [LS1] "a merge drops a deletion although an older table has its key";
     "move-passes-older-rows" [LS1] "a table moves below an older one with the same keys";
     "merged-rows-count-as-newest" [LS1] "a merge within level 0 puts its tables above later flushes";
+    "load-lies-under-older-rows" [LS1] "a load stays whole although the memtable has older rows in its range";
+    "deletion-misses-a-load" [LS1] "a flush drops the deletion of a row that was loaded into the same memtable";
+    "loads-share-a-stamp" [LS1] "all loads of a table get the stamp of the last one";
+    "rows-expire-before-the-flush" [LS1] "a threshold counts before the batches that allow it are durable";
+    "expired-table-hides-nothing" [LS1] "an expired table is dropped although it lies above older rows";
+    "skipped-rows-hide-nothing" [LS1] "a scan skips dead blocks that lie above older rows";
 }

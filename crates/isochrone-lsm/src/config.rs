@@ -68,6 +68,9 @@ pub struct Layout {
     pub family_of: fn(&[u8]) -> &[u8],
     /// The timestamp of a value, by which [`crate::Snapshot::scan`] skips blocks.
     pub timestamp_of: fn(&[u8]) -> u64,
+    /// The time, above 0, from which no reader needs the row with this key and value. Such a row can
+    /// [expire](crate::Tree::expire), and be [skipped](crate::Skip).
+    pub dead_from: fn(&[u8], &[u8]) -> Option<u64>,
 }
 
 /// Where a tree lives.

@@ -11,11 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
+use isochrone_base::{Bytes, Key, KeyRange};
 use isochrone_env::fake::{Fault, MemDisk};
 use isochrone_env::{Disk, DiskFile, OpenMode, SplitMix64};
 
-use crate::{Batch, Config, Error, Layout, Lsm, Parts, Snapshot, Stats, bounds};
+use crate::{
+    Batch, Blocks, Config, Error, Layout, Lsm, Omit, Parts, Skip, Snapshot, SortedRun, Stats, bounds,
+};
 
 /// Keys are a family's letter and a number. The large values of `u` lie in value files.
 pub const LAYOUT: Layout = Layout {
@@ -23,7 +25,12 @@ pub const LAYOUT: Layout = Layout {
     separable_keys: || KeyRange::prefix(b"u"),
     family_of: |key| &key[..1],
     timestamp_of: |_| 0,
+    dead_from: |_, value| Some(u64::from_be_bytes(value.strip_prefix(DEAD)?.try_into().ok()?)),
 };
+/// A value that is this and a time is dead from then on.
+pub const DEAD: &[u8] = b"dead from";
+/// The key whose value is the threshold of all rows. The model has no rows that have expired.
+const THRESHOLD: &[u8] = b"t";
 const FAMILIES: &[u8] = b"adhu";
 
 type Model = BTreeMap<Bytes, Bytes>;
@@ -118,9 +125,22 @@ pub fn parts(disk: impl Disk + 'static) -> Parts {
     Parts { disk, directory: "/store".into(), layout: LAYOUT, may_compress: true, guard }
 }
 
+fn threshold(row: Option<&Bytes>) -> u64 {
+    row.and_then(|value| value.first_chunk()).map_or(0, |time| u64::from_be_bytes(*time))
+}
+
+fn has_expired(value: &[u8], threshold: u64) -> bool {
+    (LAYOUT.dead_from)(&[], value).is_some_and(|time| time <= threshold)
+}
+
+/// The rows that have not expired by the snapshot's own threshold.
 fn scan(snapshot: &Arc<Snapshot>, range: &KeyRange, reverse: bool) -> Result<Rows, String> {
-    let rows = snapshot.clone().scan(range, reverse, Timestamp::MIN);
-    rows.collect::<Result<_, _>>().map_err(|error| format!("a scan fails: {error}"))
+    let failed = |error| format!("a scan fails: {error}");
+    let threshold = threshold(snapshot.get(THRESHOLD).map_err(failed)?.as_ref());
+    let rows = snapshot.clone().scan(range, reverse, Omit::Nothing);
+    let mut rows: Rows = rows.collect::<Result<_, _>>().map_err(failed)?;
+    rows.retain(|(_, value)| !has_expired(value, threshold));
+    Ok(rows)
 }
 
 struct History {
@@ -179,6 +199,7 @@ impl History {
         self.check_copies()?;
         self.states = vec![(0, self.durable_state(&tree)?)];
         self.ingestions.clear();
+        tree.record_dead_rows();
         // What was opened counts as durable at once.
         (0..8).for_each(|_| _ = self.recorder.record());
         let disk = self.recorder.disk.clone();
@@ -250,7 +271,8 @@ impl History {
     /// One operation, and then up to so many steps of compaction and of a flush.
     fn operate(&mut self, tree: &Lsm, [compaction, flush]: [u64; 2]) -> Result<(), Error> {
         match self.random.below(100) {
-            0..63 => self.write(tree)?,
+            0..50 => self.write(tree)?,
+            50..63 => self.expire(tree)?,
             63..78 => self.ingest(tree)?,
             78..88 => _ = tree.request_flush()?,
             88..91 => tree.flush()?,
@@ -274,7 +296,16 @@ impl History {
     fn write(&mut self, tree: &Lsm) -> Result<(), Error> {
         let (mut batch, mut model) = (Batch::new(), Model::clone(self.model()));
         for _ in 0..=self.random.below(3) {
-            match self.random.below(20) {
+            match self.random.below(28) {
+                20..25 => self.load(&mut batch, &mut model),
+                25.. => {
+                    let time = threshold(model.get(THRESHOLD)) + 1 + self.random.below(2);
+                    for key in self.some_keys(self.keys).0.into_iter().take(100) {
+                        let value = Bytes::from([DEAD, &time.to_be_bytes()].concat());
+                        model.insert(key.clone().into(), value.clone());
+                        batch.put(key, value);
+                    }
+                }
                 0..12 => {
                     for key in self.some_keys(self.keys / 4).0.into_iter().take(40) {
                         let value = self.value(&key);
@@ -301,6 +332,29 @@ impl History {
         if compacts { tree.compact() } else { Ok(()) }
     }
 
+    fn load(&self, batch: &mut Batch, model: &mut Model) {
+        let (mut run, stamp) = (SortedRun::default(), self.random.below(3));
+        for key in self.some_keys(self.keys / 8).0 {
+            let value = self.value(&key);
+            run.push([&key, &[]], |out| out.extend([&[0; 8], &value[..]].concat()));
+            model.insert(key.into(), [&stamp.to_be_bytes(), &value[..]].concat().into());
+        }
+        batch.put_blocks(Blocks::decode(&Blocks::encode(run), |_, _| true).expect("they are new"), stamp);
+    }
+
+    fn expire(&mut self, tree: &Lsm) -> Result<(), Error> {
+        let (mut batch, mut model) = (Batch::new(), Model::clone(self.model()));
+        let time = threshold(model.get(THRESHOLD)) + 1;
+        model.retain(|_, value| !has_expired(value, time));
+        model.insert(THRESHOLD.into(), time.to_be_bytes().to_vec().into());
+        batch.put(THRESHOLD, time.to_be_bytes().to_vec());
+        tree.write(batch)?;
+        self.states.push((tree.written(), Arc::new(model)));
+        tree.expire(&KeyRange::all(), time);
+        tree.tick();
+        Ok(())
+    }
+
     fn ingest(&mut self, tree: &Lsm) -> Result<(), Error> {
         let absent =
             self.some_keys(self.keys).0.into_iter().filter(|key| !self.model().contains_key(&key[..]));
@@ -320,11 +374,16 @@ impl History {
         let rows = model.range::<[u8], _>(bounds(&range));
         let (mut expected, mut visited) =
             (Vec::from_iter(rows.map(|(k, v)| (k.clone(), v.clone()))), Vec::new());
+        let threshold = threshold(model.get(THRESHOLD));
         let mut visit = |key: &[u8], value: &[u8]| {
-            visited.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
+            let row = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+            visited.extend(Some(row).filter(|_| !has_expired(value, threshold)));
             true
         };
-        snapshot.visit(&range, &mut visit).map_err(|error| format!("a scan fails: {error}"))?;
+        let skip = Arc::new(Skip::new(threshold));
+        snapshot
+            .visit(&range, Omit::Dead(&skip), &mut visit)
+            .map_err(|error| format!("a scan fails: {error}"))?;
         if visited != expected || scan(snapshot, &range, false)? != expected {
             return Err(format!("a scan of {range:?} is wrong"));
         }
@@ -332,9 +391,16 @@ impl History {
         if scan(snapshot, &range, true)? != expected {
             return Err(format!("a reverse scan of {range:?} is wrong"));
         }
-        let is_wrong =
-            |key: &&Key| !snapshot.get(key).is_ok_and(|value| value.as_ref() == model.get(&key[..]));
-        keys.iter().find(is_wrong).map_or(Ok(()), |key| Err(format!("a read of {key:?} is wrong")))
+        let mut look_up = snapshot.clone().lookups();
+        for key in keys.iter().chain(keys.first()) {
+            let is_right = |value: Option<Bytes>| {
+                value.filter(|value| !has_expired(value, threshold)).as_ref() == model.get(&key[..])
+            };
+            if !(snapshot.get(key).is_ok_and(is_right) && look_up(key).is_ok_and(is_right)) {
+                return Err(format!("a read of {key:?} is wrong"));
+            }
+        }
+        Ok(())
     }
 
     /// The state that a tree has been opened in.

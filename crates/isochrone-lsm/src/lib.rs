@@ -10,7 +10,8 @@
 //!     pick         a pure function from the version, the running jobs and the free disk to the next job
 //!     view         what readers see
 //!     version      levels, value files and durable range tombstones; their edits; the manifest
-//!     table, memtable, range_tombstones, scan, batch
+//!     memtable, range_tombstones, batch
+//!     table, expiry, scan
 //!
 //! The tree does not know what keys mean, beyond a [`Layout`]. The library `lsm-tree` encodes blocks and filters.
 //!
@@ -25,6 +26,7 @@ mod batch;
 pub mod bugs;
 mod config;
 mod error;
+mod expiry;
 pub mod histories;
 mod jobs;
 mod memtable;
@@ -42,7 +44,9 @@ mod view;
 pub use batch::{Batch, KEY_BYTES_MAX, bounds};
 pub use config::{Config, Layout, MEMTABLE_BYTES_MIN, Parts};
 pub use error::{Error, Result};
+pub use expiry::Skip;
 pub use shell::Lsm;
 pub use sorted_run::SortedRun;
-pub use table::{DiskWait, set_disk_wait};
+pub use table::{Blocks, DiskWait, STAMP_BYTES, set_disk_wait};
 pub use tree::{LogBarrier, Snapshot, Stats, TICK, Tree};
+pub use view::Omit;

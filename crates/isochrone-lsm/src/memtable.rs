@@ -10,9 +10,12 @@
 //! A row that is looked at mostly misses the processor's cache. So a slot also has the first bytes in which its key
 //! may differ from the leaf's others, and a search looks at a row only where these are equal.
 //!
+//! Beside its rows it keeps *loads*, whose blocks a flush copies as they are.
+//!
 //! Invariants
 //!   MT1  Rows are never changed or dropped. A read at a number sees the last row of each key below that number.
 //!   MT2  A leaf holds the keys from its first key up to the next leaf's. The first leaf begins with the empty key.
+//!   MT3  Loads do not overlap, and a row in the range of a load is newer than that.
 //!
 //! One thread writes. Nobody holds the lock for more than [`STEP_ROWS`] rows.
 
@@ -21,7 +24,7 @@ use std::sync::{Arc, RwLock, RwLockReadGuard};
 use isochrone_base::{Bytes, KeyRange};
 
 use crate::scan::{Chunk, Merge, Source};
-use crate::table::hash;
+use crate::table::{Load, LoadScan, hash, loads_in};
 use crate::{Batch, KEY_BYTES_MAX};
 
 /// A leaf with more keys is split.
@@ -82,6 +85,8 @@ struct Rows {
     chunks: Vec<Vec<u8>>,
     large: Vec<Bytes>,
     filter: Vec<u64>,
+    /// Ascending.
+    loads: Arc<Vec<Load>>,
     bytes: u64,
 }
 
@@ -306,6 +311,7 @@ impl Memtable {
             chunks: Vec::new(),
             large: Vec::new(),
             filter,
+            loads: Arc::default(),
             bytes: 0,
         })))
     }
@@ -316,6 +322,26 @@ impl Memtable {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.read().bytes == 0
+    }
+
+    /// Has it neither a row nor a load in a range that is not empty?
+    pub(crate) fn is_clear(&self, range: &KeyRange) -> bool {
+        let rows = self.read();
+        let start = rows.seek(&range.start, (0, 0));
+        loads_in(&rows.loads, range).is_empty()
+            && rows.between(start, rows.end_of(range, start)).all(<[Slot]>::is_empty)
+    }
+
+    /// Adds a load whose range [is clear](Memtable::is_clear), before the rest of its batch (MT3).
+    pub(crate) fn insert_load(&self, load: Load) {
+        let rows = &mut *self.0.write().expect("no panic while rows are written");
+        rows.bytes += load.memory_bytes() as u64;
+        let at = loads_in(&rows.loads, &load.range).start;
+        Arc::make_mut(&mut rows.loads).insert(at, load);
+    }
+
+    pub(crate) fn loads(&self) -> Arc<Vec<Load>> {
+        self.read().loads.clone()
     }
 
     /// Adds a batch with a number above all earlier ones. Returns the bytes of memory that the memtable takes.
@@ -348,18 +374,21 @@ impl Memtable {
     pub(crate) fn get(&self, key: &[u8], hash: u64, seqno: u64) -> Option<Option<Bytes>> {
         let rows = self.read();
         let (word, bits) = rows.filter_bits(hash);
-        if rows.filter[word] & bits != bits {
-            return None;
-        }
-        let newest = rows.found(rows.seek(key, (0, 0)), key)?;
-        Some(match rows.row_below(newest, seqno)?.value(&rows) {
+        let newest =
+            (rows.filter[word] & bits == bits).then(|| rows.found(rows.seek(key, (0, 0)), key)).flatten();
+        let Some(row) = newest.and_then(|newest| rows.row_below(newest, seqno)) else {
+            let load = rows.loads.get(rows.loads.partition_point(|load| *load.range.end <= *key))?;
+            return load.get(key).filter(|_| load.seqno < seqno).map(Some);
+        };
+        Some(match row.value(&rows) {
             Value::Deleted => None,
             Value::Inline(bytes) => Some(Bytes::copy_from_slice(bytes)),
             Value::Large(bytes) => Some(bytes.clone()),
         })
     }
 
-    /// The last write below the number of each key in a range that is not empty, deletions included.
+    /// The last write below the number of each key in a range that is not empty, deletions included. It leaves
+    /// the loads out.
     pub(crate) fn scan(self: &Arc<Memtable>, range: &KeyRange, reverse: bool, seqno: u64) -> Merge {
         Merge::new(vec![self.source(seqno)], range, reverse)
     }
@@ -369,12 +398,20 @@ impl Memtable {
         Box::new(Scan { memtable: self.clone(), seqno, step: FIRST_STEP_ROWS, next: None, ended: false })
     }
 
+    /// The same for its loads, if any are in the range.
+    pub(crate) fn source_of_loads(&self, range: &KeyRange, seqno: u64) -> Option<Box<dyn Source>> {
+        Some(Box::new(LoadScan::new(&self.read().loads, range, seqno)?))
+    }
+
     /// See [`crate::Tree::cuts`], from a key on.
     pub(crate) fn cuts(&self, start: &[u8], count: usize) -> Vec<isochrone_base::Key> {
         const LEAVES: usize = 24;
+        const LOADS: usize = 6;
         let rows = self.read();
         let leaves = rows.leaves[rows.seek(start, (0, 0)).0..].iter();
-        leaves.step_by(LEAVES).skip(1).take(count).map(|leaf| leaf.first.to_vec()).collect()
+        let loads = rows.loads[loads_in(&rows.loads, &KeyRange::from_key(start.to_vec()))].iter();
+        let loads = loads.step_by(LOADS).skip(1).take(count).map(|load| load.range.start.clone());
+        leaves.step_by(LEAVES).skip(1).take(count).map(|leaf| leaf.first.to_vec()).chain(loads).collect()
     }
 
     /// Bytes of the newest keys and values in a range that is not empty. Beyond [`ESTIMATE_ROWS_MAX`] rows, by a sample.
@@ -391,7 +428,9 @@ impl Memtable {
                     value => value.inline().len(),
                 }
         };
-        leaves.flatten().step_by(step).map(|slot| (bytes(slot) * step) as u64).sum()
+        let loaded =
+            rows.loads[loads_in(&rows.loads, range)].iter().map(|load| load.approximate_bytes(range));
+        leaves.flatten().step_by(step).map(|slot| (bytes(slot) * step) as u64).chain(loaded).sum()
     }
 }
 

@@ -53,6 +53,21 @@ impl Chunk {
         self.rows.iter().filter_map(|row| self.values.get(row.value.clone()?))
     }
 
+    /// Its keys, each with its value unless it is a deletion.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = (&[u8], Option<Bytes>)> {
+        self.rows
+            .iter()
+            .map(|row| (&self.keys[row.key.clone()], row.value.clone().map(|at| self.values.slice(at))))
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.rows.clear();
+    }
+
+    pub(crate) fn set_seqno(&mut self, seqno: u64) {
+        self.rows.iter_mut().for_each(|row| row.seqno = seqno);
+    }
+
     /// Drops the rows below a sequence number.
     pub(crate) fn retain_from(&mut self, seqno: u64) {
         self.rows.retain(|row| row.seqno >= seqno);
@@ -125,7 +140,7 @@ impl Merge {
         let Some(head) = self.heads.last_mut() else { return Ok(()) };
         head.at += 1;
         while head.at >= head.chunk.rows.len() {
-            head.chunk.rows.clear();
+            head.chunk.clear();
             head.at = 0;
             if !head.source.fill(&self.range, self.reverse, &mut head.chunk)? {
                 self.heads.pop();

@@ -1,6 +1,6 @@
 //! Keys and values in one buffer, in key order. Adding a row costs neither a search nor an allocation.
 
-use isochrone_base::KeyRange;
+use isochrone_base::{Bytes, KeyRange};
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +51,14 @@ impl SortedRun {
     /// All rows.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> + Clone {
         (0..self.len()).map(|at| self.row(at))
+    }
+
+    /// All rows, which share its buffer.
+    pub(crate) fn into_rows(self) -> impl Iterator<Item = (Bytes, Bytes)> {
+        let bytes = Bytes::from(self.bytes);
+        self.places
+            .into_iter()
+            .map(move |[key, value, end]| (bytes.slice(key..value), bytes.slice(value..end)))
     }
 
     /// The number of rows below a key.

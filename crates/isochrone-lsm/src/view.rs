@@ -9,15 +9,16 @@
 
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, Key, KeyRange, bank};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, bank};
 
 use crate::batch::RESERVED_PREFIX;
+use crate::expiry::Expiry;
 use crate::memtable::Memtable;
 use crate::range_tombstones::{Masked, RangeTombstone, RangeTombstones, VisiblePart};
 use crate::scan::{Merge, Source};
 use crate::table::{self, FIRST_VALUE_FILE, Files, Table, hash};
 use crate::version::Version;
-use crate::{KEY_BYTES_MAX, Layout, Result};
+use crate::{KEY_BYTES_MAX, Layout, Result, Skip};
 
 /// A reference is this, and the number of its file.
 const REFERENCE_TAG: [u8; 8] = [0xff; 8];
@@ -42,16 +43,31 @@ pub(crate) struct View {
     pub memtables: Vec<Arc<Memtable>>,
     pub version: Arc<Version>,
     pub tombstones: Arc<RangeTombstones>,
+    /// The newest thresholds. They may not be durable.
+    pub expiry: Arc<Expiry>,
     pub files: Arc<Files>,
+}
+
+/// The blocks that a scan may leave out.
+#[derive(Clone, Copy, Default)]
+pub enum Omit<'a> {
+    /// None.
+    #[default]
+    Nothing,
+    /// Those whose values all have lower timestamps. It may then give outdated values for their keys.
+    Before(Timestamp),
+    /// Those that have only dead rows.
+    Dead(&'a Arc<Skip>),
 }
 
 impl View {
     /// The view of a version that was just opened. It reads the range tombstones.
     pub fn open(files: Arc<Files>, version: Version) -> Result<View> {
         let memtables = vec![Memtable::new(files.config.memtable_bytes)];
-        let view = View { memtables, version: Arc::new(version.clone()), tombstones: Arc::default(), files };
+        let (tombstones, expiry) = Default::default();
+        let view = View { memtables, version: Arc::new(version.clone()), tombstones, expiry, files };
         let mut tombstones = Vec::new();
-        for row in view.scan_all(&KeyRange::prefix(RESERVED_PREFIX), false, u64::MAX, 0) {
+        for row in view.scan_all(&KeyRange::prefix(RESERVED_PREFIX), false, u64::MAX, Omit::Nothing) {
             let row = row?;
             tombstones.extend(row.value.map(|value| RangeTombstone::decode(&row.key, value)).transpose()?);
         }
@@ -117,7 +133,7 @@ impl View {
             return Ok(None);
         }
         if self.tombstones.may_hide(key) && !bank::has("point-read-ignores-ranges") {
-            let row = self.scan(&KeyRange::point(key), false, seqno, 0).next().transpose()?;
+            let row = self.scan(&KeyRange::point(key), false, seqno, Omit::Nothing).next().transpose()?;
             return Ok(row.and_then(|row| row.value));
         }
         let hash = hash(key);
@@ -128,29 +144,40 @@ impl View {
     }
 
     /// The same for the keys of a range. See [`crate::Snapshot::scan`].
-    pub fn scan(&self, range: &KeyRange, reverse: bool, seqno: u64, since: u64) -> Merge {
+    pub fn scan(&self, range: &KeyRange, reverse: bool, seqno: u64, omit: Omit) -> Merge {
         let parts =
             Some(range).filter(|r| !r.is_empty()).and_then(|r| self.tombstones.visible_parts(r, seqno));
-        let Some(parts) = parts else { return self.scan_all(range, reverse, seqno, since) };
+        let Some(parts) = parts else { return self.scan_all(range, reverse, seqno, omit) };
         let mut sources: Vec<Box<dyn Source>> = Vec::new();
         for VisiblePart { range, from } in parts {
             let masked = |source| Masked { source, part: VisiblePart { range: range.clone(), from } };
-            sources.extend(self.sources(&range, seqno, since).into_iter().map(|s| Box::new(masked(s)) as _));
+            sources.extend(self.sources(&range, seqno, omit).into_iter().map(|s| Box::new(masked(s)) as _));
         }
         Merge::new(sources, range, reverse)
     }
 
     /// The same with the rows that range tombstones hide.
-    fn scan_all(&self, range: &KeyRange, reverse: bool, seqno: u64, since: u64) -> Merge {
-        Merge::new(self.sources(range, seqno, since), range, reverse)
+    fn scan_all(&self, range: &KeyRange, reverse: bool, seqno: u64, omit: Omit) -> Merge {
+        Merge::new(self.sources(range, seqno, omit), range, reverse)
     }
 
-    fn sources(&self, range: &KeyRange, seqno: u64, since: u64) -> Vec<Box<dyn Source>> {
+    fn sources(&self, range: &KeyRange, seqno: u64, omit: Omit) -> Vec<Box<dyn Source>> {
         let mut sources: Vec<Box<dyn Source>> = Vec::new();
         if !range.is_empty() {
             sources.extend(self.memtables.iter().map(|memtable| memtable.source(seqno)));
-            let scans = self.version.runs.iter().filter_map(|run| table::Scan::new(run, range, since));
-            sources.extend(scans.map(|scan| Box::new(scan) as _));
+            sources
+                .extend(self.memtables.iter().filter_map(|memtable| memtable.source_of_loads(range, seqno)));
+            let since = if let Omit::Before(since) = omit { since.0 } else { 0 };
+            let mut scans =
+                self.version.runs.iter().filter_map(|run| table::Scan::new(run, range, since)).peekable();
+            while let Some(mut scan) = scans.next() {
+                if let Omit::Dead(skip) = omit
+                    && (scans.peek().is_none() || bank::has("skipped-rows-hide-nothing"))
+                {
+                    scan.skip = Some(skip.clone());
+                }
+                sources.push(Box::new(scan));
+            }
         }
         sources
     }

@@ -631,9 +631,10 @@ impl Shards {
             histories.filter(|(_, history)| resume.as_ref().is_none_or(|end| history.start < *end));
         let Some((range, history)) = left.next() else { return Ok(None) };
         let end = resume.clone().filter(|end| history.contains(end));
+        // What may expire counts as a change, so that the shard is measured again when that is much.
+        let expiring = if end.is_none() { self.engine.approximate_bytes(&history) } else { 0 };
         let progress = mvcc::gc(&*self.engine, range, threshold, mvcc::GcBudget::default(), end)?;
-        // What was removed counts as a change, so that the shard is measured again when that is much.
-        s.lock().meter.usage.written += progress.batch.bytes() as u64;
+        s.lock().meter.usage.written += expiring + progress.bytes;
         self.engine.write(progress.batch)?;
         Ok(progress.resume.or(left.next().map(|_| history.start)))
     }

@@ -11,6 +11,7 @@ pub struct WriteBatch {
     pub(crate) rows: Batch,
     keeps_whole: bool,
     pub(crate) divides_rows: bool,
+    pub(crate) omits_markers: bool,
     pub(crate) writer: u64,
 }
 
@@ -28,6 +29,11 @@ impl WriteBatch {
     /// From here on the large columns of rows go apart, as from [`isochrone_base::version::LARGE_COLUMNS`] on.
     pub fn divide_rows(&mut self, yes: bool) {
         self.divides_rows = yes;
+    }
+
+    /// From here on deletions leave no marker in the history, as from [`isochrone_base::version::EXPIRY`] on.
+    pub fn omit_markers(&mut self, yes: bool) {
+        self.omits_markers = yes;
     }
 
     /// From here on versions name this transaction as their writer, by the first half of its id.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Budget;
 use isochrone_base::{Backpressure, Bytes, ClusterVersion, Event, KeyRange, Timestamp};
 
+use isochrone_lsm::Skip;
 pub use isochrone_lsm::Stats as EngineStats;
 
 use crate::{Result, WriteBatch};
@@ -32,6 +33,9 @@ pub type ScanIter = Box<dyn Iterator<Item = Result<(Bytes, Bytes)>> + Send>;
 /// See [`Reader::visit`].
 pub(crate) type Visitor<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 
+/// See [`Reader::lookups`].
+pub type Lookups<'a> = Box<dyn FnMut(&[u8]) -> Result<Option<Bytes>> + Send + 'a>;
+
 /// Keys with their values, for [`Engine::ingest`].
 pub type Rows<'a> = dyn Iterator<Item = (Bytes, Bytes)> + 'a;
 
@@ -42,6 +46,12 @@ pub type LogBarrier = Box<dyn Fn() -> Result<()> + Send + Sync>;
 pub trait Reader: Send + Sync {
     /// The value of a key. The bytes may be a view into a cached block: copy what is kept for long.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>>;
+
+    /// [`Reader::get`] for many keys, which costs less while they ascend. An engine may answer from the state that
+    /// is the latest now.
+    fn lookups(&self) -> Lookups<'_> {
+        Box::new(|key| self.get(key))
+    }
 
     /// All keys of the range with their values, ascending, or descending if `reverse`. An engine scans the state
     /// that is the latest at the time of the call. Opening a scan costs microseconds: for one key use [`Reader::get`].
@@ -99,7 +109,17 @@ where
 impl Snapshot for Counted<Arc<dyn Snapshot>, Arc<Budget>> {}
 
 /// A fixed published state. Holding one keeps overwritten data in memory and on disk: seconds, not hours.
-pub trait Snapshot: Reader {}
+pub trait Snapshot: Reader {
+    /// As [`Reader::scan`], but it may leave out rows that are dead at the time of `skip`.
+    fn scan_skipping(&self, range: &KeyRange, reverse: bool, _skip: &Arc<Skip>) -> ScanIter {
+        self.scan(range, reverse)
+    }
+
+    /// The same for [`Reader::visit`].
+    fn visit_skipping(&self, range: &KeyRange, _skip: &Arc<Skip>, visit: &mut Visitor<'_>) -> Result<()> {
+        self.visit(range, visit)
+    }
+}
 
 /// An ordered map of bytes with atomic batches, snapshots and flushes.
 ///
@@ -126,6 +146,13 @@ pub trait Engine: Reader {
     fn ingest(&self, rows: &mut Rows<'_>, batch_bytes: usize) -> Result<()> {
         write_in_batches(self, rows, batch_bytes)
     }
+
+    /// Lets those rows of a range go that are [dead](crate::mvcc::dead_from) at this threshold, now or later. After a
+    /// crash none is missing unless all earlier batches are there. Nobody may write in the range during the call.
+    ///
+    /// # Errors
+    /// As [`Engine::write`].
+    fn expire(&self, range: &KeyRange, threshold: Timestamp) -> Result<()>;
 
     /// What bulk writes should do, well before [`Engine::write`] makes all writes wait.
     fn backpressure(&self) -> Backpressure {

@@ -8,11 +8,11 @@ use isochrone_base::sync::lock;
 use isochrone_base::{Backpressure, Bytes, ClusterVersion, Key, KeyRange, Timestamp, keyspace, version};
 use isochrone_env::Disk;
 use isochrone_env::os::OsDisk;
-use isochrone_lsm::{Layout, Lsm, Parts};
+use isochrone_lsm::{Layout, Lsm, Omit, Parts, Skip};
 
 use crate::dir::Directory;
-use crate::engine::{Rows, Visitor};
-use crate::mvcc::Space;
+use crate::engine::{Lookups, Rows, Visitor};
+use crate::mvcc::{self, Space};
 use crate::{
     Engine, EngineStats, Error, LogBarrier, LsmConfig, Reader, Result, ScanIter, Snapshot, WriteBatch,
 };
@@ -30,6 +30,7 @@ const LAYOUT: Layout = Layout {
         _ => &key[..1],
     },
     timestamp_of: |value| value.first_chunk().map_or(0, |ts| u64::from_be_bytes(*ts)),
+    dead_from: |key, value| mvcc::dead_from(key, value).map(|ts| ts.0),
 };
 
 /// See the module. Dropping it flushes nothing: the log has the rows.
@@ -64,6 +65,9 @@ impl LsmEngine {
             directory.finish()?;
         }
         let version = Arc::new(ClusterVersion::new(format.unwrap_or(version::OLDEST), newest));
+        if version.has(version::EXPIRY) {
+            tree.record_dead_rows();
+        }
         Ok(LsmEngine { tree, directory: Mutex::new(directory), version })
     }
 
@@ -87,9 +91,14 @@ impl std::fmt::Debug for LsmEngine {
 struct LsmSnapshot(Arc<isochrone_lsm::Snapshot>);
 
 impl LsmSnapshot {
-    fn rows(&self, range: &KeyRange, reverse: bool, since: Timestamp) -> ScanIter {
-        Box::new(self.0.clone().scan(range, reverse, since).map(|row| Ok(row?)))
+    fn rows(&self, range: &KeyRange, reverse: bool, omit: Omit) -> ScanIter {
+        Box::new(self.0.clone().scan(range, reverse, omit).map(|row| Ok(row?)))
     }
+}
+
+fn lookups_in(snapshot: Arc<isochrone_lsm::Snapshot>) -> Lookups<'static> {
+    let mut get = snapshot.lookups();
+    Box::new(move |key| Ok(get(key)?))
 }
 
 impl Reader for LsmSnapshot {
@@ -97,24 +106,40 @@ impl Reader for LsmSnapshot {
         Ok(self.0.get(key)?)
     }
 
+    fn lookups(&self) -> Lookups<'_> {
+        lookups_in(self.0.clone())
+    }
+
     fn visit(&self, range: &KeyRange, visit: &mut Visitor<'_>) -> Result<()> {
-        Ok(self.0.visit(range, visit)?)
+        Ok(self.0.visit(range, Omit::Nothing, visit)?)
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
-        self.rows(range, reverse, Timestamp::MIN)
+        self.rows(range, reverse, Omit::Nothing)
     }
 
     fn scan_since(&self, range: &KeyRange, since: Timestamp) -> ScanIter {
-        self.rows(range, false, since)
+        self.rows(range, false, Omit::Before(since))
     }
 }
 
-impl Snapshot for LsmSnapshot {}
+impl Snapshot for LsmSnapshot {
+    fn scan_skipping(&self, range: &KeyRange, reverse: bool, skip: &Arc<Skip>) -> ScanIter {
+        self.rows(range, reverse, Omit::Dead(skip))
+    }
+
+    fn visit_skipping(&self, range: &KeyRange, skip: &Arc<Skip>, visit: &mut Visitor<'_>) -> Result<()> {
+        Ok(self.0.visit(range, Omit::Dead(skip), visit)?)
+    }
+}
 
 impl Reader for LsmEngine {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         Ok(self.tree.get(key)?)
+    }
+
+    fn lookups(&self) -> Lookups<'_> {
+        lookups_in(Arc::new(self.tree.snapshot()))
     }
 
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
@@ -133,6 +158,11 @@ impl Engine for LsmEngine {
 
     fn ingest(&self, rows: &mut Rows<'_>, batch_bytes: usize) -> Result<()> {
         Ok(self.tree.ingest(rows, batch_bytes)?)
+    }
+
+    fn expire(&self, range: &KeyRange, threshold: Timestamp) -> Result<()> {
+        self.tree.expire(range, threshold.0);
+        Ok(())
     }
 
     fn backpressure(&self) -> Backpressure {
@@ -206,6 +236,9 @@ impl Engine for LsmEngine {
         }
         if !self.version.has(to) {
             directory.set_format(to)?;
+            if to >= version::EXPIRY {
+                self.tree.record_dead_rows();
+            }
             self.version.raised(to); // V3
         }
         Ok(())

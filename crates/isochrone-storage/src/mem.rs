@@ -18,7 +18,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, ClusterVersion, KeyRange};
+use isochrone_base::{Bytes, ClusterVersion, KeyRange, Timestamp};
 
 use crate::{Engine, EngineStats, LogBarrier, Reader, Result, ScanIter, Snapshot, WriteBatch};
 
@@ -320,6 +320,17 @@ impl Reader for MemEngine {
 impl Engine for MemEngine {
     fn snapshot(&self) -> Arc<dyn Snapshot> {
         Arc::new(self.pin())
+    }
+
+    fn expire(&self, range: &KeyRange, threshold: Timestamp) -> Result<()> {
+        let mut batch = WriteBatch::new();
+        self.visit(range, &mut |key, value| {
+            if crate::mvcc::dead_from(key, value).is_some_and(|ts| ts <= threshold) {
+                batch.delete(key);
+            }
+            true
+        })?;
+        self.write(batch)
     }
 
     fn write(&self, mut batch: WriteBatch) -> Result<()> {

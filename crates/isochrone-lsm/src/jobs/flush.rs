@@ -1,14 +1,15 @@
-//! Writes a sealed memtable to tables of level 0. One edit adds them all, so a flush holds whole batches.
+//! Writes a sealed memtable to tables of level 0: first its loads, and then its rows, which are newer (MT3). One edit
+//! adds them all, so a flush holds whole batches.
 
 use std::sync::Arc;
 
-use isochrone_base::KeyRange;
+use isochrone_base::{KeyRange, bank};
 
 use super::output::{Output, may_have};
 use crate::Result;
 use crate::memtable::Memtable;
 use crate::scan::Merge;
-use crate::table::covering;
+use crate::table::{Load, covering, loads_in};
 use crate::version::Edit;
 use crate::view::View;
 
@@ -21,6 +22,8 @@ pub(crate) struct Flush {
     /// Of the moment at which the memtable was sealed.
     view: Arc<View>,
     memtable: Arc<Memtable>,
+    loads: Arc<Vec<Load>>,
+    loads_written: usize,
     rows: Merge,
     separates: bool,
     output: Output,
@@ -32,6 +35,8 @@ impl Flush {
         let (memtable, files) = (view.memtables[0].clone(), &view.files);
         let separable_bytes = memtable.approximate_bytes(&(files.layout.separable_keys)());
         Flush {
+            loads: memtable.loads(),
+            loads_written: 0,
             rows: memtable.scan(&KeyRange::all(), false, u64::MAX),
             separates: separable_bytes >= files.config.memtable_bytes / SEPARATED_PART,
             output: Output::new(files, 0),
@@ -42,13 +47,27 @@ impl Flush {
 
     /// The last step returns the edit.
     pub fn step(&mut self) -> Result<Option<Edit>> {
-        let (View { version, tombstones, files, .. }, mut bytes) = (&*self.view, 0);
+        let (View { version, tombstones, expiry, files, .. }, mut bytes) = (&*self.view, 0);
         while bytes < files.config.step_bytes() {
+            if let Some(load) = self.loads.get(self.loads_written) {
+                (bytes, self.loads_written) = (bytes + load.bytes.len() as u64, self.loads_written + 1);
+                self.output.push_load(load)?;
+                (self.loads_written == self.loads.len()).then(|| self.output.end_loads()).transpose()?;
+                continue;
+            }
             let Some(row) = self.rows.next().transpose()? else {
-                return Ok(Some(Edit { tombstones: Some(tombstones.clone()), ..self.output.finish()? }));
+                let (tombstones, expiry) = (Some(tombstones.clone()), Some(expiry.clone()));
+                return Ok(Some(Edit { tombstones, expiry, ..self.output.finish()? }));
             };
             bytes += row.bytes();
-            if tombstones.hides(&row) || row.value.is_none() && !may_have(&version.runs, &row.key) {
+            let is_loaded = || {
+                !self.loads.is_empty()
+                    && !loads_in(&self.loads, &KeyRange::point(&row.key)).is_empty()
+                    && !bank::has("deletion-misses-a-load")
+            };
+            if tombstones.hides(&row)
+                || row.value.is_none() && !may_have(&version.runs, &row.key) && !is_loaded()
+            {
                 continue;
             }
             if self.output.begins_family(&row.key) {

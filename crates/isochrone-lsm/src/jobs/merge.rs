@@ -1,14 +1,15 @@
 //! Carries a plan out. A merge is the one way in which rows leave the files.
 //!
-//! It keeps the newest row of each key. It drops that too if a range tombstone hides it, or if it is a deletion and
-//! no older table may have its key. It moves the live values of the survey's victims to new value files.
+//! It keeps the newest row of each key, and makes a deletion of it if it has expired. It drops that too if a range
+//! tombstone hides it, or if it is a deletion and no older table may have its key. It moves the live values of the
+//! survey's victims to new value files.
 //!
 //! Invariant RG3: only a range tombstone that is durable removes rows from the files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::{Key, KeyRange, bank};
+use isochrone_base::{Bytes, Key, KeyRange, bank};
 
 use super::output::{Output, may_have};
 use crate::Result;
@@ -83,6 +84,10 @@ impl Compaction {
         while bytes < self.view.files.config.step_bytes() {
             let Some(mut row) = self.rows.next().transpose()? else { return self.output.finish().map(Some) };
             bytes += row.bytes();
+            let dead_from = |value: &mut Bytes| (self.view.files.layout.dead_from)(&row.key, value);
+            row.value.take_if(|value| {
+                dead_from(value).is_some_and(|time| time <= self.view.version.expiry.at(&row.key))
+            });
             if self.tombstones.hides(&row) || row.value.is_none() && !may_have(&self.older, &row.key) {
                 continue;
             }

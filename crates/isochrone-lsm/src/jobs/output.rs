@@ -7,7 +7,7 @@ use std::sync::Arc;
 use isochrone_base::{Bytes, Key, bank};
 
 use crate::scan::Write;
-use crate::table::{Files, Kind, Run, Writer, covering, hash};
+use crate::table::{Files, Kind, Load, Run, Writer, covering, hash};
 use crate::version::Edit;
 use crate::view::{reference_to, referenced_file};
 use crate::{Error, Result};
@@ -52,26 +52,44 @@ impl Output {
         self.family.as_ref().is_none_or(|(family, _)| !key.starts_with(family))
     }
 
-    /// Adds a row as it is to be stored. A table ends with a large family, so that keys which are appended to that
-    /// family later overlap nothing.
+    /// The table for so many bytes from this key on. A table ends with a large family, so that keys which are
+    /// appended to that family later overlap nothing.
     #[inline]
-    pub fn push(&mut self, row: Write) -> Result<()> {
-        if self.begins_family(&row.key) {
-            let ended = self.family.replace(((self.files.layout.family_of)(&row.key).to_vec(), 0));
+    fn table_for(&mut self, key: &[u8], bytes: u64, kind: Kind) -> Result<&mut Writer> {
+        if self.begins_family(key) {
+            let ended = self.family.replace(((self.files.layout.family_of)(key).to_vec(), 0));
             if ended.is_some_and(|(_, bytes)| bytes >= self.files.config.small_table_bytes()) {
                 self.end_table()?;
             }
         }
-        if let Some((_, bytes)) = &mut self.family {
-            *bytes += row.bytes();
+        if let Some((_, sum)) = &mut self.family {
+            *sum += bytes;
         }
-        let kind = if self.compresses && self.files.may_compress { Kind::Compressed } else { Kind::Plain };
-        let table = match &mut self.table {
+        if self.table.as_ref().is_some_and(|table| table.is_full(self.files.config.table_bytes)) {
+            self.end_table()?;
+        }
+        Ok(match &mut self.table {
             Some(table) => table,
             none => none.insert(Writer::create(&self.files, kind)?),
-        };
-        table.push(row)?;
-        if table.is_full(self.files.config.table_bytes) { self.end_table() } else { Ok(()) }
+        })
+    }
+
+    /// Adds a row as it is to be stored.
+    #[inline]
+    pub fn push(&mut self, row: Write) -> Result<()> {
+        let kind = if self.compresses && self.files.may_compress { Kind::Compressed } else { Kind::Plain };
+        self.table_for(&row.key, row.bytes(), kind)?.push(row)
+    }
+
+    /// Adds a load. [`Output::end_loads`] comes between the last one and the first row.
+    pub fn push_load(&mut self, load: &Load) -> Result<()> {
+        self.table_for(&load.range.start, load.plain_bytes, Kind::Compressed)?.append(load)
+    }
+
+    /// What follows may begin with any key.
+    pub fn end_loads(&mut self) -> Result<()> {
+        self.family = None;
+        self.end_table()
     }
 
     /// Adds a row of a writer. Its value goes to a value file if it is large and `separates` is set, or if it

@@ -2,6 +2,7 @@
 //!
 //! - **Tables.** Each has up to 64 keys that stand for equal shares of its bytes. The filters of the newer tables
 //!   say which of those are hidden, and by whom. That reads no row, and errs by about a hundredth for each run.
+//! - **Expired rows.** Some rows of each table stand for the times at which its rows die.
 //! - **Range tombstones.** It looks for one hidden row in each table of the range.
 //! - **Value files.** A value is *live* while the visible row of its key refers to its file. It looks up some keys
 //!   of each file, and then all keys of those that seem dead or are chosen as victims.
@@ -54,6 +55,7 @@ pub(crate) struct Findings {
 enum Task {
     /// A table, and the place of its run.
     Sample(Arc<Table>, usize),
+    Expire(Arc<Table>),
     /// A table, and the place of a range tombstone.
     Search(Arc<Table>, usize),
     Estimate(Arc<Table>),
@@ -80,6 +82,8 @@ impl Survey {
     pub fn new(current: Arc<View>, is_idle: bool, free_bytes: u64) -> Survey {
         let (version, mut tasks) = (&current.version, vec![Task::ChooseVictims]);
         tasks.extend(version.values.values().cloned().map(Task::Estimate));
+        let may_expire = |table: &&Arc<Table>| current.expiry.within(&table.key_range()).any(|time| time > 0);
+        tasks.extend(version.tables().filter(may_expire).cloned().map(Task::Expire));
         let mut hiding = vec![BTreeSet::new(); version.tombstones.0.len()];
         for (place, run) in version.runs.iter().enumerate() {
             tasks.extend(run.iter().map(|table| Task::Sample(table.clone(), place)));
@@ -101,6 +105,7 @@ impl Survey {
         for _ in 0..STEP_TASKS {
             let _damage_is_noted = match self.tasks.pop() {
                 Some(Task::Sample(table, place)) => self.sample(&table, place),
+                Some(Task::Expire(table)) => self.weigh_expired(&table),
                 Some(Task::Search(table, at)) => self.search(table, at),
                 Some(Task::Estimate(file)) => self.estimate(file),
                 Some(Task::Check(file)) => self.check(file),
@@ -130,6 +135,14 @@ impl Survey {
                 self.findings.unflushed_bytes += bytes;
             }
         }
+        Ok(())
+    }
+
+    fn weigh_expired(&mut self, table: &Table) -> Result<()> {
+        let View { version, expiry, .. } = &*self.current;
+        let bytes = table.dead_bytes(|key| version.expiry.at(key))?;
+        *self.findings.garbage.hidden_in.entry(table.id()).or_default() += bytes;
+        self.findings.unflushed_bytes += table.dead_bytes(|key| expiry.at(key))?.saturating_sub(bytes);
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | Reason | Job |
 //! |---|---|
-//! | A range tombstone hides whole tables | drop them unread |
+//! | A range tombstone hides whole tables, or they have expired | drop them unread |
 //! | A table of level 0 overlaps nothing older | move it down, as far as it goes |
 //! | Level 0 has too many runs or bytes | merge it into the base level, or within itself |
 //! | A level is larger than its target | merge the table that costs least into the next level |
@@ -41,7 +41,7 @@ const RESERVED_FLUSHES: u64 = 4;
 pub(crate) struct Garbage {
     /// The bytes of older tables that a table's rows and deletions hide.
     pub hidden_by: BTreeMap<u64, u64>,
-    /// The bytes of a table that range tombstones hide.
+    /// The bytes of a table that range tombstones hide, or that have expired.
     pub hidden_in: BTreeMap<u64, u64>,
     /// Tables that are to be written again at any price, so that a range tombstone or a value file can go.
     pub due: BTreeSet<u64>,
@@ -171,6 +171,21 @@ impl Picker<'_> {
             hidden.extend(
                 version.tables_in(&tombstone.range).filter(is_hidden).map(|table| (table.id(), table)),
             );
+        }
+        for (place, run) in version.runs.iter().enumerate() {
+            let has_expired = |table: &&Arc<Table>| {
+                let Some(time) = table.properties.dead_from(0..table.properties.data_bytes) else {
+                    return false;
+                };
+                let range = table.key_range();
+                // Its rows may hide older ones.
+                let is_oldest =
+                    version.runs[place + 1..].iter().all(|older| overlapping(older, &range).is_empty());
+                (is_oldest || bank::has("expired-table-hides-nothing"))
+                    && version.expiry.within(&range).all(|threshold| time <= threshold)
+                    && self.is_free(table)
+            };
+            hidden.extend(run.iter().filter(has_expired).map(|table| (table.id(), table)));
         }
         Plan::new(Action::Drop, hidden.into_values().cloned().collect(), 0)
     }

@@ -82,6 +82,8 @@ pub(crate) struct Files {
     pub config: Config,
     pub layout: Layout,
     pub may_compress: bool,
+    /// May tables say which of their rows are dead?
+    pub may_record_dead_rows: AtomicBool,
     pub directory: PathBuf,
     /// The first bytes that were found not to be what was written.
     pub damage: OnceLock<String>,
@@ -113,6 +115,7 @@ impl Files {
             disk: parts.disk.clone(),
             layout: parts.layout,
             may_compress: parts.may_compress,
+            may_record_dead_rows: false.into(),
             directory: parts.directory.clone(),
             damage: OnceLock::new(),
             rows: RowCache::new(),

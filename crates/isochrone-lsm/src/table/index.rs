@@ -34,7 +34,7 @@ fn head(key: &[u8], prefix: usize) -> u128 {
 }
 
 impl Keys {
-    fn new<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Keys {
+    pub fn new<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Keys {
         let keys = Vec::from_iter(keys);
         let [first, last] = [keys.first(), keys.last()].map(|key| key.copied().unwrap_or_default());
         let shared = first.iter().zip(last).take_while(|(a, b)| a == b).count();

@@ -10,7 +10,9 @@
 //!
 //! Failure: what cannot be read is an error of the read that needs it, and is noted as damage.
 
+mod blocks;
 mod files;
+mod finger;
 mod index;
 mod properties;
 mod row_cache;
@@ -28,9 +30,12 @@ use lsm_tree::table::filter::block::FilterBlock;
 use lsm_tree::table::{Block, DataBlock};
 use lsm_tree::{CompressionType, SeqNo};
 
+pub use self::blocks::{Blocks, STAMP_BYTES};
+pub(crate) use self::blocks::{Load, LoadScan, loads_in};
 use self::files::Cached;
 pub use self::files::{DiskWait, set_disk_wait};
 pub(crate) use self::files::{FIRST_VALUE_FILE, File, Files};
+pub(crate) use self::finger::Finger;
 use self::index::{Page, Shape, Summary};
 pub(crate) use self::properties::LIBRARY_VERSION;
 use self::properties::Properties;
@@ -42,6 +47,10 @@ use crate::scan::Chunk;
 
 /// A page of the index names one block for each so many bytes of a block: 128 blocks of 4 KiB.
 const BLOCK_BYTES_PER_PAGE_ENTRY: u64 = 32;
+
+/// So many blocks tell when the rows of a table die, and so many rows of each.
+const SAMPLED_BLOCKS: u64 = 16;
+const SAMPLED_ROWS: usize = 4;
 
 /// What the filters of memtables and tables know a key by.
 #[inline]
@@ -63,6 +72,7 @@ pub(crate) struct Table {
     index: Range<u64>,
     filter: Option<Range<u64>>,
     summary: OnceLock<Summary>,
+    deaths: OnceLock<Vec<(Key, u64)>>,
     /// Lookups that the filter might have spared since it was last read.
     unfiltered: AtomicU64,
 }
@@ -94,7 +104,8 @@ impl Table {
             .filter(|properties| properties.id == file.id && properties.data_bytes <= index.start)
             .ok_or_else(|| file.damaged("it has the properties of another file"))?;
         let (filter, summary) = (sections.get("filter"), OnceLock::new());
-        Ok(Table { file, properties, file_bytes, checksum, index, filter, summary, unfiltered: 0.into() })
+        let (deaths, unfiltered) = Default::default();
+        Ok(Table { file, properties, file_bytes, checksum, index, filter, summary, deaths, unfiltered })
     }
 
     #[inline]
@@ -174,12 +185,73 @@ impl Table {
         Ok(Some((page, block)))
     }
 
+    /// Takes the block of rows that lies at this offset off the front of these bytes.
+    fn take_rows(&self, bytes: &mut &[u8], offset: u64) -> Result<Block> {
+        let block = take_block(&self.file, bytes, BlockType::Data, self.properties.is_compressed)?;
+        Ok(match self.properties.stamp_at(offset) {
+            Some(stamp) => blocks::stamped(block, stamp),
+            None => block,
+        })
+    }
+
+    fn read_rows(&self, place: Range<u64>) -> Result<Block> {
+        self.take_rows(&mut &self.file.read(place.clone()).map_err(|e| self.file.failed(e))?[..], place.start)
+    }
+
+    /// As [`decode`], for one of its blocks.
+    #[inline]
+    fn decode(&self, block: DataBlock, start: Option<&Key>, end: Option<&Key>, chunk: &mut Chunk) {
+        decode(block, start, end, chunk);
+        if !self.properties.stamps.is_empty() {
+            chunk.set_seqno(self.properties.seqno_min);
+        }
+    }
+
+    /// About the bytes of its rows that are dead by the time which `threshold` gives for their keys. The first call
+    /// reads some blocks, unless it has recorded that it has no dead rows.
+    pub fn dead_bytes(&self, threshold: impl Fn(&[u8]) -> u64) -> Result<u64> {
+        if self.properties.dead.as_ref().is_some_and(|dead| dead.rows == 0) {
+            return Ok(0);
+        }
+        let deaths = match self.deaths.get() {
+            Some(deaths) => deaths,
+            None => self.sample_deaths().map(|deaths| self.deaths.get_or_init(|| deaths))?,
+        };
+        let dead = deaths.iter().filter(|(key, time)| *time <= threshold(key)).count();
+        Ok(self.file_bytes * dead as u64 / (SAMPLED_BLOCKS * SAMPLED_ROWS as u64))
+    }
+
+    /// The dead ones among some rows that stand for equal shares of its bytes.
+    fn sample_deaths(&self) -> Result<Vec<(Key, u64)>> {
+        let (mut deaths, mut chunk, dead_from) =
+            (Vec::new(), Chunk::default(), self.file.files.layout.dead_from);
+        for n in 0..SAMPLED_BLOCKS {
+            let (page, at) =
+                self.block_at(self.properties.data_bytes * (2 * n + 1) / (2 * SAMPLED_BLOCKS))?;
+            chunk.clear();
+            decode(DataBlock::new(self.read_rows(page.block(at))?), None, None, &mut chunk);
+            let (bytes, mut passed) = (chunk.bytes(), 0);
+            let mut samples = (0..SAMPLED_ROWS).map(|n| bytes * (2 * n + 1) / (2 * SAMPLED_ROWS)).peekable();
+            for (key, value) in chunk.rows() {
+                passed += key.len() + value.as_ref().map_or(0, Bytes::len);
+                while samples.next_if(|sample| *sample < passed).is_some() {
+                    deaths.extend(
+                        value.as_ref().and_then(|value| Some((key.to_vec(), dead_from(key, value)?))),
+                    );
+                }
+            }
+        }
+        Ok(deaths)
+    }
+
     fn load(&self, place: Range<u64>, kind: BlockType) -> Result<Block> {
         if let Some(Cached::Block(block)) = self.file.cached(place.start) {
             return Ok(block);
         }
-        let is_compressed = kind == BlockType::Data && self.properties.is_compressed;
-        let block = read_block(&self.file, place.clone(), kind, is_compressed)?;
+        let block = match kind {
+            BlockType::Data => self.read_rows(place.clone())?,
+            _ => read_block(&self.file, place.clone(), kind, false)?,
+        };
         self.file.cache(place.start, Cached::Block(block.clone()));
         Ok(block)
     }
@@ -246,7 +318,7 @@ impl Table {
         let begins_here = at == 0 || *page.last_keys.get(at - 1) < *range.start;
         let ends_here = !range.end.is_empty() && *page.last_keys.get(at) >= *range.end;
         let rows = block.len();
-        decode(block, begins_here.then_some(&range.start), ends_here.then_some(&range.end), chunk);
+        self.decode(block, begins_here.then_some(&range.start), ends_here.then_some(&range.end), chunk);
         if chunk.len() == rows && page.newest[at].load(Relaxed) == u64::MAX {
             let newest = chunk.values().map(self.file.files.layout.timestamp_of).max();
             page.newest[at].store(newest.unwrap_or(0), Relaxed);
@@ -265,10 +337,16 @@ impl Table {
         Ok(offset(&range.start)?..if range.end.is_empty() { end } else { offset(&range.end)? })
     }
 
-    /// The last key of the block at such an offset.
-    pub fn key_at_offset(&self, offset: u64) -> Result<Key> {
+    /// The block at such an offset, and its page.
+    fn block_at(&self, offset: u64) -> Result<(Arc<Page>, usize)> {
         let page = self.page(self.summary()?.pages.partition_point(|page| page.data_end <= offset))?;
-        Ok(page.last_keys.get(page.blocks_before(offset)).to_vec())
+        let at = page.blocks_before(offset);
+        Ok((page, at))
+    }
+
+    /// Its last key.
+    pub fn key_at_offset(&self, offset: u64) -> Result<Key> {
+        self.block_at(offset).map(|(page, at)| page.last_keys.get(at).to_vec())
     }
 
     /// The last keys of the pages that may have keys of a range, which is not empty.

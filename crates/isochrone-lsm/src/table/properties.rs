@@ -24,6 +24,29 @@ pub(crate) struct Properties {
     pub data_bytes: u64,
     pub plain_bytes: u64,
     pub is_compressed: bool,
+    /// If its blocks are those of loads: where each stretch of them ends, and its stamp. Then all rows have the
+    /// sequence number `seqno_min`.
+    pub stamps: Vec<[u64; 2]>,
+    /// `None`: it has not recorded them.
+    pub dead: Option<Dead>,
+}
+
+/// The rows of a table that are dead from some time on.
+#[derive(Clone, Default, Debug, PartialEq, Eq)]
+pub(crate) struct Dead {
+    pub rows: u64,
+    /// Ascending stretches of blocks that have no other rows: where each begins and ends, and when its last row died.
+    pub stretches: Vec<[u64; 3]>,
+}
+
+fn encode_numbers<'a>(numbers: impl IntoIterator<Item = &'a u64>) -> Vec<u8> {
+    numbers.into_iter().flat_map(|number| number.to_le_bytes()).collect()
+}
+
+fn decode_numbers<const N: usize>(bytes: &[u8]) -> Option<Vec<[u64; N]>> {
+    let (numbers, []) = bytes.as_chunks() else { return None };
+    let (items, []) = numbers.as_chunks::<N>() else { return None };
+    Some(items.iter().map(|item| item.map(u64::from_le_bytes)).collect())
 }
 
 impl Properties {
@@ -55,7 +78,16 @@ impl Properties {
             ("weak_tombstone_count", number(0)),
             ("weak_tombstone_reclaimable", number(0)),
         ];
-        all.map(|(name, value)| InternalValue::from_components(name, value, 0, ValueType::Value)).into()
+        let mut all = Vec::from(all);
+        if let Some(dead) = &self.dead {
+            all.push(("dead#rows", number(dead.rows)));
+            all.push(("dead#stretches", encode_numbers(dead.stretches.as_flattened())));
+        }
+        all.extend((!self.stamps.is_empty()).then(|| ("stamps", encode_numbers(self.stamps.as_flattened()))));
+        all.sort_unstable();
+        all.into_iter()
+            .map(|(name, value)| InternalValue::from_components(name, value, 0, ValueType::Value))
+            .collect()
     }
 
     /// `None`: a value is missing, or is one that no release has written.
@@ -80,6 +112,23 @@ impl Properties {
             data_bytes: number("file_size")?,
             plain_bytes: number("user_data_size")?,
             is_compressed: byte("compression#data").filter(|kind| *kind <= 1)? == 1,
+            stamps: decode_numbers(&get("stamps").unwrap_or_default())?,
+            dead: match number("dead#rows") {
+                Some(rows) => Some(Dead { rows, stretches: decode_numbers(&get("dead#stretches")?)? }),
+                None => None,
+            },
         })
+    }
+
+    /// The stamp of the block at this offset, if it is one of a load.
+    pub(super) fn stamp_at(&self, offset: u64) -> Option<u64> {
+        self.stamps.get(self.stamps.partition_point(|[end, _]| *end <= offset)).map(|[_, stamp]| *stamp)
+    }
+
+    /// The time by which all rows are dead in the blocks between these offsets, if it has recorded that.
+    pub fn dead_from(&self, offsets: std::ops::Range<u64>) -> Option<u64> {
+        let all = &self.dead.as_ref()?.stretches;
+        let [start, _, time] = *all.get(all.partition_point(|[_, end, _]| *end < offsets.end))?;
+        (start <= offsets.start).then_some(time)
     }
 }

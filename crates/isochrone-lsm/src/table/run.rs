@@ -7,12 +7,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::KeyRange;
 use lsm_tree::coding::Decode;
 use lsm_tree::table::DataBlock;
-use lsm_tree::table::block::{BlockType, Header};
+use lsm_tree::table::block::Header;
 
+use super::Table;
 use super::index::Page;
-use super::{Table, decode, take_block};
-use crate::Result;
 use crate::scan::{Chunk, Source};
+use crate::{Result, Skip};
 
 pub(crate) type Run = Arc<[Arc<Table>]>;
 
@@ -38,6 +38,8 @@ pub(crate) struct Scan {
     page: Option<(Arc<Page>, Range<usize>)>,
     /// Blocks whose values all have lower timestamps are left out.
     since: u64,
+    /// Only where no older run has rows in the range, because dead rows may hide those.
+    pub skip: Option<Arc<Skip>>,
 }
 
 impl Scan {
@@ -51,7 +53,15 @@ impl Scan {
             pages: 0..0,
             page: None,
             since,
+            skip: None,
         })
+    }
+
+    /// Are the blocks between these offsets of the present table left out?
+    fn skips(&self, offsets: Range<u64>) -> bool {
+        let Some(skip) = &self.skip else { return false };
+        let time = self.run[self.table].properties.dead_from(offsets).filter(|time| *time <= skip.dead_at);
+        time.inspect(|time| _ = skip.newest.fetch_max(*time, Relaxed)).is_some()
     }
 }
 
@@ -59,10 +69,10 @@ impl Source for Scan {
     fn fill(&mut self, range: &KeyRange, reverse: bool, chunk: &mut Chunk) -> Result<bool> {
         let step = |left: &mut Range<usize>| if reverse { left.next_back() } else { left.next() };
         loop {
-            if let Some((page, blocks)) = &mut self.page
-                && let Some(block) = step(blocks)
+            if let Some(block) = self.page.as_mut().and_then(|(_, blocks)| step(blocks))
+                && let Some((page, _)) = &self.page
             {
-                if page.newest[block].load(Relaxed) < self.since {
+                if page.newest[block].load(Relaxed) < self.since || self.skips(page.block(block)) {
                     continue;
                 }
                 self.run[self.table].read(page, block, range, chunk)?;
@@ -71,6 +81,12 @@ impl Source for Scan {
                 }
                 return Ok(true);
             } else if let Some(number) = step(&mut self.pages) {
+                let pages = &self.run[self.table].summary()?.pages;
+                if self.skips(
+                    number.checked_sub(1).map_or(0, |before| pages[before].data_end)..pages[number].data_end,
+                ) {
+                    continue;
+                }
                 let page = self.run[self.table].page(number)?;
                 let blocks = page.last_keys.span(range);
                 self.page = Some((page, blocks));
@@ -117,9 +133,9 @@ impl Source for Stream {
         let header = Header::decode_from(&mut self.peek(&table, Header::serialized_len())?);
         let header = header.map_err(|_| table.file.damaged("the header of a block is damaged"))?;
         let length = Header::serialized_len() + header.data_length as usize;
-        let is_compressed = table.properties.is_compressed;
-        let block = take_block(&table.file, &mut self.peek(&table, length)?, BlockType::Data, is_compressed)?;
-        decode(DataBlock::new(block), None, None, chunk);
+        let offset = self.offset + self.decoded as u64;
+        let block = table.take_rows(&mut self.peek(&table, length)?, offset)?;
+        table.decode(DataBlock::new(block), None, None, chunk);
         self.decoded += length;
         if self.offset + self.decoded as u64 == table.properties.data_bytes {
             self.tables.pop();

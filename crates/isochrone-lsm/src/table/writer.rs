@@ -1,6 +1,7 @@
 //! Writes one table or value file from ascending rows.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Bytes, bank};
 use isochrone_env::DiskFile;
@@ -11,8 +12,8 @@ use lsm_tree::{InternalValue, ValueType};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::files::{File, Files};
-use super::properties::{Properties, RESTART_ROWS};
-use super::{Table, compression, hash, sections};
+use super::properties::{Dead, Properties, RESTART_ROWS};
+use super::{Load, Table, compression, hash, sections};
 use crate::scan::Write;
 use crate::{Error, Result};
 
@@ -21,7 +22,9 @@ const FILTER_BITS_PER_KEY: f32 = 10.0;
 /// A table counts as compressed by at most this factor, and its rows as having at least so many bytes.
 const COMPRESSION_MAX: u64 = 8;
 const ROW_BYTES_MIN: u64 = 16;
-const IN_MEMORY: &str = "writing to memory does not fail";
+/// A table records so many stretches of dead blocks. With more, the shortest one goes.
+const DEAD_STRETCHES_MAX: usize = 128;
+pub(super) const IN_MEMORY: &str = "writing to memory does not fail";
 
 /// What is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,6 +47,8 @@ pub(crate) struct Writer {
     /// The rows of the next block, and their bytes.
     rows: Vec<InternalValue>,
     row_bytes: u64,
+    /// The time by which all of them are dead.
+    rows_dead_from: Option<u64>,
     encoded: Vec<u8>,
     index: Vec<KeyedBlockHandle>,
     hashes: Vec<u64>,
@@ -56,8 +61,15 @@ impl Writer {
         let mut builder = sections::Builder::default();
         builder.begin("data");
         let is_compressed = kind != Kind::Plain;
+        let dead = files.may_record_dead_rows.load(Relaxed).then(Dead::default);
         Ok(Writer {
-            properties: Properties { id: file.id, seqno_min: u64::MAX, is_compressed, ..Default::default() },
+            properties: Properties {
+                id: file.id,
+                seqno_min: u64::MAX,
+                is_compressed,
+                dead,
+                ..Default::default()
+            },
             file,
             descriptor,
             kind,
@@ -65,6 +77,7 @@ impl Writer {
             checksum: Xxh3Default::new(),
             rows: Vec::new(),
             row_bytes: 0,
+            rows_dead_from: Some(0),
             encoded: Vec::new(),
             index: Vec::new(),
             hashes: Vec::new(),
@@ -97,6 +110,11 @@ impl Writer {
         properties.seqno_max = properties.seqno_max.max(seqno);
         if self.kind != Kind::ValueFile {
             self.hashes.push(hash(&key));
+        }
+        if let Some(dead) = &mut properties.dead {
+            let time = value.as_ref().and_then(|value| (self.file.files.layout.dead_from)(&key, value));
+            dead.rows += u64::from(time.is_some());
+            self.rows_dead_from = self.rows_dead_from.zip(time).map(|(a, b)| a.max(b));
         }
         let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
         let value = value.unwrap_or_default();
@@ -134,6 +152,45 @@ impl Writer {
         self.properties.data_bytes = self.builder.position();
         self.rows.clear();
         self.row_bytes = 0;
+        if let Some((time, dead)) = self.rows_dead_from.replace(0).zip(self.properties.dead.as_mut()) {
+            let (stretches, end) = (&mut dead.stretches, self.builder.position());
+            let before = stretches.pop_if(|[_, end, _]| *end == start);
+            if stretches.len() == DEAD_STRETCHES_MAX {
+                stretches.remove(
+                    (0..stretches.len()).min_by_key(|at| stretches[*at][1] - stretches[*at][0]).unwrap_or(0),
+                );
+            }
+            stretches.push(
+                before.map_or([start, end, time], |[start, _, earlier]| [start, end, earlier.max(time)]),
+            );
+        }
+    }
+
+    /// Adds the blocks of a load whose keys are above all before it, to a compressed table that has only loads.
+    pub fn append(&mut self, load: &Load) -> Result<()> {
+        let (properties, mut end) = (&mut self.properties, self.builder.position());
+        if properties.rows == 0 {
+            properties.first_key = Bytes::copy_from_slice(&load.range.start);
+        }
+        for (last_key, bytes) in load.index() {
+            properties.last_key = Bytes::copy_from_slice(last_key);
+            let place = BlockHandle::new(BlockOffset(end), bytes as u32);
+            self.index.push(KeyedBlockHandle::new(properties.last_key.clone().into(), 0, place));
+            (properties.blocks, end) = (properties.blocks + 1, end + bytes as u64);
+        }
+        self.builder.bytes.extend_from_slice(&load.bytes);
+        self.hashes.extend_from_slice(&load.hashes);
+        properties.rows += load.hashes.len() as u64;
+        (properties.plain_bytes, properties.data_bytes) = (properties.plain_bytes + load.plain_bytes, end);
+        // The lowest number is still above those of older tables, and below those of newer rows (MT3).
+        properties.seqno_min = properties.seqno_min.min(load.seqno);
+        properties.seqno_max = properties.seqno_min;
+        properties.stamps.pop_if(|[_, stamp]| *stamp == load.stamp || bank::has("loads-share-a-stamp"));
+        properties.stamps.push([end, load.stamp]);
+        match self.builder.bytes.len() as u64 >= self.file.files.config.step_bytes() {
+            true => self.write_out(),
+            false => Ok(()),
+        }
     }
 
     fn write_out(&mut self) -> Result<()> {

@@ -22,15 +22,16 @@ use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 use std::time::Duration;
 
 use isochrone_base::sync::{lock, read, write};
-use isochrone_base::{Backpressure, Bytes, Event, Key, KeyRange};
+use isochrone_base::{Backpressure, Bytes, Event, Key, KeyRange, bank};
 
 use self::schedule::Schedule;
 pub use self::snapshot::Snapshot;
 pub use self::stats::Stats;
+use crate::expiry::Expiry;
 use crate::jobs::{Flush, KEPT_TOMBSTONES_MAX};
 use crate::pick::levels::{self, LEVEL_0_RUNS_MAX};
 use crate::signal::Signal;
-use crate::table::Files;
+use crate::table::{Files, Load};
 use crate::version::manifest::Manifest;
 use crate::view::View;
 use crate::{Batch, Config, Error, MEMTABLE_BYTES_MIN, Parts, Result};
@@ -83,6 +84,8 @@ struct Gate {
     sealed_bytes: u64,
     /// What [`Tree::flush_early`] has taken since the owner last asked for a flush.
     early_bytes: u64,
+    /// The view gets it at the next tick.
+    expiry: Arc<Expiry>,
     poison: Option<Arc<Error>>,
     stats: Stats,
 }
@@ -181,6 +184,15 @@ impl Tree {
                 || batch.deleted_ranges().iter().any(|range| view.version.tables_in(range).next().is_some());
             self.change_view(|view| view.tombstones = Arc::new(tombstones));
         }
+        // Under a range tombstone, rows need their own sequence numbers.
+        let may_stay = |range: &KeyRange| {
+            (view.memtables[0].is_clear(range) || bank::has("load-lies-under-older-rows"))
+                && !view.tombstones.0.iter().any(|tombstone| tombstone.range.overlaps(range))
+                && !(self.files.layout.separable_keys)().overlaps(range)
+        };
+        for load in batch.take_loads(may_stay) {
+            view.memtables[0].insert_load(Load { seqno, ..load });
+        }
         gate.active_bytes = view.memtables[0].insert(batch, seqno);
         gate.written += 1;
         gate.stats.batches += 1;
@@ -206,6 +218,19 @@ impl Tree {
             gate.early_bytes += gate.active_bytes;
             self.want_flush(gate);
         }
+    }
+
+    /// From now on the rows of a range that are dead by this time may go, at any moment. What has been written so far
+    /// is durable before the first one does (LS5). The tree forgets this when it is closed.
+    pub fn expire(&self, range: &KeyRange, threshold: u64) {
+        if !range.is_empty() {
+            Arc::make_mut(&mut self.gate().expiry).set(range, threshold);
+        }
+    }
+
+    /// From now on tables record their dead rows, which needs format [`isochrone_base::version::EXPIRY`].
+    pub fn record_dead_rows(&self) {
+        self.files.may_record_dead_rows.store(true, Ordering::Relaxed);
     }
 
     /// Takes a sequence number for rows that pass the memtable by, unless level 0 is crowded.

@@ -14,7 +14,7 @@ const IDLE_TICKS: u64 = 10;
 const IDLE_PART: u64 = 32;
 /// After a survey, the next one waits a tick for each so many files. So surveys take a small share of a core.
 const SURVEYED_FILES_PER_TICK: usize = 200;
-/// It waits so many times as long if only the memtable has changed.
+/// It waits so many times as long if the version has not changed.
 const MEMTABLE_SURVEY_FACTOR: u64 = 10;
 /// With more range tombstones it does not wait, because writers soon would.
 const HURRIED_TOMBSTONES: usize = 128;
@@ -28,6 +28,7 @@ pub(super) enum Job {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Surveyed {
     version: u64,
+    expiry: u64,
     is_idle: bool,
     bytes_written: u64,
 }
@@ -102,7 +103,12 @@ impl Schedule {
     }
 
     fn state(&self, view: &View) -> Surveyed {
-        Surveyed { version: view.version.number, is_idle: self.is_idle, bytes_written: self.bytes_written }
+        Surveyed {
+            version: view.version.number,
+            expiry: view.expiry.changes,
+            is_idle: self.is_idle,
+            bytes_written: self.bytes_written,
+        }
     }
 
     /// Could another thread take a step?
@@ -148,7 +154,7 @@ impl Schedule {
         surveys.is_due |= match surveys.last {
             _ if view.tombstones.0.len() > HURRIED_TOMBSTONES => true,
             Some(last) if last == now => false,
-            Some(last) if Surveyed { bytes_written, ..last } == now => {
+            Some(last) if Surveyed { bytes_written, expiry: now.expiry, ..last } == now => {
                 surveys.ticks_since >= MEMTABLE_SURVEY_FACTOR * rest
             }
             _ => surveys.ticks_since >= rest,

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use isochrone_base::sync::read;
-use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_base::{Bytes, KeyRange};
 
 use super::Tree;
 use crate::Result;
-use crate::view::{View, referenced_file};
+use crate::table::{Finger, covering, hash};
+use crate::view::{Omit, View, referenced_file};
 
 /// It keeps overwritten rows in memory and on disk for as long as it is held.
 pub struct Snapshot {
@@ -30,15 +31,42 @@ impl Snapshot {
         self.view.get(key, self.seqno)
     }
 
-    /// The rows of a range. It may leave out those with a timestamp below `since`, or give outdated values for
-    /// them.
+    /// [`Snapshot::get`] for many keys, which share one pass over each run for as long as they ascend.
+    pub fn lookups(self: Arc<Snapshot>) -> impl FnMut(&[u8]) -> Result<Option<Bytes>> + Send + use<> {
+        let (mut fingers, mut last) = (Vec::new(), Vec::new());
+        move |key| {
+            let Snapshot { view, seqno, .. } = &*self;
+            if view.tombstones.may_hide(key) {
+                return self.get(key);
+            }
+            if *key < *last {
+                fingers.clear();
+            }
+            fingers.resize_with(view.version.runs.len(), Finger::default);
+            key.clone_into(&mut last);
+            let hash = hash(key);
+            if let Some(written) = view.in_memory(key, hash, *seqno) {
+                return Ok(written);
+            }
+            for (run, finger) in view.version.runs.iter().zip(&mut fingers) {
+                if let Some(stored) =
+                    covering(run, key).map_or(Ok(None), |table| finger.get(table, key, hash))?
+                {
+                    return stored.map(|stored| view.resolve(key, stored, *seqno)).transpose();
+                }
+            }
+            Ok(None)
+        }
+    }
+
+    /// The rows of a range.
     pub fn scan(
         self: Arc<Snapshot>,
         range: &KeyRange,
         reverse: bool,
-        since: Timestamp,
+        omit: Omit,
     ) -> impl Iterator<Item = Result<(Bytes, Bytes)>> + Send + use<> {
-        self.view.scan(range, reverse, self.seqno, since.0).filter_map(move |write| match write {
+        self.view.scan(range, reverse, self.seqno, omit).filter_map(move |write| match write {
             Ok(write) => {
                 Some(self.view.resolve(&write.key, write.value?, self.seqno).map(|v| (write.key, v)))
             }
@@ -47,9 +75,14 @@ impl Snapshot {
     }
 
     /// An ascending scan that only lends its rows, which costs less. It ends when `visit` answers false.
-    pub fn visit(&self, range: &KeyRange, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<()> {
+    pub fn visit(
+        &self,
+        range: &KeyRange,
+        omit: Omit,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<()> {
         let (Snapshot { view, seqno, .. }, mut resolved) = (self, Ok(true));
-        let scanned = view.scan(range, false, *seqno, 0).visit(|key, stored| {
+        let scanned = view.scan(range, false, *seqno, omit).visit(|key, stored| {
             let Some(file) = referenced_file(&view.files.layout, key, stored) else {
                 return visit(key, stored);
             };

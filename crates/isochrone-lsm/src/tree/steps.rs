@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use isochrone_base::bank;
 use isochrone_base::sync::lock;
 
 use super::schedule::Job;
@@ -41,6 +42,7 @@ impl Tree {
         if gate.wanted <= gate.sealed || gate.poison.is_some() {
             return None;
         }
+        self.change_view(|view| view.expiry = gate.expiry.clone());
         let (view, active) = (self.view(), Memtable::new(self.files.config.memtable_bytes));
         self.change_view(|view| view.memtables.insert(0, active));
         (gate.sealed, gate.sealed_seqno) = (gate.written, self.published.load(Ordering::Acquire));
@@ -192,8 +194,23 @@ impl Tree {
         None
     }
 
+    /// Shows new thresholds to surveys. They count at once if nothing awaits a flush (LS5).
+    fn publish_expiry(&self) {
+        let (gate, view) = (self.gate(), self.view());
+        let is_durable = gate.flushed == gate.written || bank::has("rows-expire-before-the-flush");
+        let expiry = gate.expiry.clone();
+        if !Arc::ptr_eq(&view.expiry, &expiry) {
+            self.change_view(|view| view.expiry = expiry.clone());
+        }
+        drop(gate);
+        if is_durable && !Arc::ptr_eq(&view.version.expiry, &expiry) {
+            let _only_if_poisoned = self.commit(&Edit { expiry: Some(expiry), ..Edit::default() });
+        }
+    }
+
     /// To be called every [`super::TICK`].
     pub fn tick(&self) {
+        self.publish_expiry();
         let bytes_written = self.gate().stats.bytes_written;
         if lock(&self.schedule).tick(&self.view(), bytes_written) || self.files.has_obsolete() {
             self.compaction_work.notify();
@@ -202,6 +219,7 @@ impl Tree {
 
     /// Does what an idle tree would, without its pauses. Returns whether all of that is done.
     pub(crate) fn settle(&self) -> Result<bool> {
+        self.publish_expiry();
         let mut schedule = lock(&self.schedule);
         let (bytes_written, is_flushing) = {
             let gate = self.gate();
@@ -214,6 +232,7 @@ impl Tree {
 
     /// Has all tables merged into the last level, once the running jobs have ended.
     pub(crate) fn request_full_compaction(&self) {
+        self.publish_expiry();
         let mut schedule = lock(&self.schedule);
         schedule.wants_everything = true;
         schedule.look_again();

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use isochrone_base::{KeyRange, bank};
 
+use crate::expiry::Expiry;
 use crate::range_tombstones::RangeTombstones;
 use crate::table::{Run, Table, overlapping};
 
@@ -35,6 +36,8 @@ pub(crate) struct Version {
     pub values: BTreeMap<u64, Arc<Table>>,
     /// The range tombstones that are durable. Some of them may hide nothing any more.
     pub tombstones: Arc<RangeTombstones>,
+    /// The thresholds by which its rows expire (LS5).
+    pub expiry: Arc<Expiry>,
 }
 
 /// What a job changes.
@@ -42,12 +45,14 @@ pub(crate) struct Version {
 pub(crate) struct Edit {
     /// Tables and value files.
     pub removed: Vec<Arc<Table>>,
-    /// A run. In level 0 it takes the place of the removed tables, or else becomes the newest.
+    /// A run, or in level 0 tables in the order of their age. There they take the place of the removed tables, or
+    /// else become the newest.
     pub added: Vec<Arc<Table>>,
     pub level: usize,
     pub added_values: Vec<Arc<Table>>,
     /// After a flush: the range tombstones of its last batch.
     pub tombstones: Option<Arc<RangeTombstones>>,
+    pub expiry: Option<Arc<Expiry>>,
 }
 
 /// Tables in the order of their age as few runs, the newest first.
@@ -77,7 +82,7 @@ impl Version {
         let mut runs = stack(&levels[0]);
         let depth = runs.len();
         runs.extend(levels[1..].iter().filter(|level| !level.is_empty()).cloned());
-        Version { number: 0, levels, runs, depth, values, tombstones: Arc::default() }
+        Version { number: 0, levels, runs, depth, values, tombstones: Arc::default(), expiry: Arc::default() }
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
@@ -109,6 +114,7 @@ impl Version {
         Version {
             number: self.number + 1,
             tombstones: edit.tombstones.as_ref().unwrap_or(&self.tombstones).clone(),
+            expiry: edit.expiry.as_ref().unwrap_or(&self.expiry).clone(),
             ..Version::new(levels, values.map(|file| (file.id(), file.clone())).collect())
         }
     }

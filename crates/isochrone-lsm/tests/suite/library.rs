@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use isochrone_base::{Bytes, KeyRange, Timestamp};
+use isochrone_base::{Bytes, KeyRange};
 use isochrone_env::SplitMix64;
 use isochrone_env::os::OsDisk;
 use isochrone_lsm::histories::parts;
-use isochrone_lsm::{Batch, Lsm, Parts};
+use isochrone_lsm::{Batch, Lsm, Omit, Parts};
 use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, Guard, SeqNo, SequenceNumberCounter};
 
@@ -34,7 +34,7 @@ fn changes(random: &SplitMix64, model: &mut Model) -> Vec<(Bytes, Option<Bytes>)
 }
 
 fn our_turn(tree: Lsm, random: &SplitMix64, model: &mut Model) {
-    let rows = Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, Timestamp::MIN);
+    let rows = Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, Omit::Nothing);
     assert!(rows.map(Result::unwrap).eq(model.clone()));
     assert!(model.iter().all(|(key, value)| tree.get(key).unwrap().as_ref() == Some(value)));
     let batch = |(key, value): (Bytes, Option<Bytes>)| {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::backpressure::DELAY_MAX;
-use isochrone_base::{Backpressure, KeyRange, Timestamp};
+use isochrone_base::{Backpressure, KeyRange};
 use isochrone_env::fake::MemDisk;
-use isochrone_lsm::histories::parts;
-use isochrone_lsm::{Batch, Lsm};
+use isochrone_lsm::histories::{DEAD, parts};
+use isochrone_lsm::{Batch, Blocks, Lsm, Omit, Skip, SortedRun};
 
 use crate::common::{TABLE_BYTES, config, delete, incompressible, key, new_tree, put, scattered, write};
 
@@ -29,8 +29,7 @@ fn bytes_on(disk: &MemDisk) -> u64 {
 /// Compares the disk with what a merge of everything would leave.
 fn assert_is_compact(disk: &MemDisk, tree: &Lsm) {
     let (other, fresh) = new_tree();
-    let mut rows =
-        Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, Timestamp::MIN).map(Result::unwrap);
+    let mut rows = Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, Omit::Nothing).map(Result::unwrap);
     fresh.ingest(&mut rows, 1 << 10).and_then(|()| fresh.flush()).and_then(|()| fresh.compact()).unwrap();
     let (bytes, least) = (bytes_on(disk), bytes_on(&other));
     assert!(bytes * 10 <= least * 13, "{bytes} bytes, where {least} would do: {:?}", tree.stats());
@@ -142,4 +141,78 @@ fn level_0_is_merged_beside_a_long_merge() {
         assert!(tree.stats().l0_runs < 10);
     }
     assert!(tree.stats().disk_bytes > 100 * TABLE_BYTES);
+}
+
+#[test]
+fn loads_are_copied_once_and_keep_their_stamps() {
+    let (disk, tree) = new_tree();
+    let value = |stamp: u64, number| [&stamp.to_be_bytes(), &incompressible(number, 50)[..]].concat();
+    let load = |stamp: u64| {
+        let (mut run, mut batch) = (SortedRun::default(), Batch::new());
+        (100 * stamp..100 * (stamp + 1))
+            .for_each(|n| run.push([&key(b'd', n), &[]], |out| out.extend(value(0, n))));
+        batch.put_blocks(Blocks::decode(&Blocks::encode(run), |_, _| true).unwrap(), stamp);
+        batch
+    };
+    write(&tree, (0..ROWS / 100).map(load));
+    tree.flush().unwrap();
+    assert!(tree.stats().compacted_bytes < tree.stats().disk_bytes / 10, "{:?}", tree.stats());
+    drop(tree);
+    let tree = Lsm::open(parts(disk), config()).unwrap();
+    let rows = Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, Omit::Nothing).map(Result::unwrap);
+    assert!(rows.eq((0..ROWS).map(|n| (key(b'd', n).into(), value(n / 100, n).into()))));
+}
+
+/// Rows that die at the times which the function gives for their numbers, or live.
+fn write_mortal_rows(dead_from: impl Fn(u64) -> Option<u64>) -> (MemDisk, Lsm) {
+    let (disk, tree) = new_tree();
+    tree.record_dead_rows();
+    let row = |number| {
+        let Some(time) = dead_from(number) else { return put(b'h', number, 17) };
+        let mut batch = Batch::new();
+        batch.put(
+            [key(b'h', number), incompressible(number, 20).into()].concat(),
+            [DEAD, &time.to_be_bytes()].concat(),
+        );
+        batch
+    };
+    write(&tree, (0..ROWS).map(row));
+    tree.flush().unwrap();
+    tree.compact().unwrap();
+    (disk, tree)
+}
+
+fn count_rows(tree: &Lsm, omit: Omit) -> u64 {
+    Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, omit).count() as u64
+}
+
+#[test]
+fn expired_tables_go_unread() {
+    let (_, tree) = write_mortal_rows(|_| Some(5));
+    let compacted_bytes = tree.stats().compacted_bytes;
+    for (threshold, rows) in [(4, ROWS), (5, 0)] {
+        tree.expire(&KeyRange::all(), threshold);
+        rest(&tree);
+        assert_eq!((count_rows(&tree, Omit::Nothing), tree.stats().compacted_bytes), (rows, compacted_bytes));
+    }
+}
+
+#[test]
+fn an_idle_tree_frees_scattered_rows_that_have_expired_by_their_own_thresholds() {
+    let (_, tree) = write_mortal_rows(|number| Some(1 + number % 3));
+    tree.expire(&KeyRange::new(key(b'h', 0), key(b'h', 9_000)), 2);
+    tree.expire(&KeyRange::new(key(b'h', 9_000), key(b'h', 18_000)), 1);
+    rest(&tree);
+    let left = count_rows(&tree, Omit::Nothing);
+    assert!((11_000..11_400).contains(&left), "{left}");
+}
+
+#[test]
+fn scans_pass_scattered_blocks_of_dead_rows_after_a_restart() {
+    let (disk, tree) = write_mortal_rows(|number| (number % 100 > 0).then_some(5));
+    drop(tree);
+    let tree = Lsm::open(parts(disk), config()).unwrap();
+    let [before, after] = [4, 5].map(|time| Arc::new(Skip::new(time)));
+    assert_eq!((count_rows(&tree, Omit::Dead(&before)), before.newest()), (ROWS, 0));
+    assert!(count_rows(&tree, Omit::Dead(&after)) < ROWS / 10 && after.newest() == 5);
 }

@@ -130,14 +130,14 @@ impl Shard {
         *self.lock().meter.remote.entry(gateway).or_default() += 1;
     }
 
-    /// Reads all its versions. Answers their bytes, and the key nearest to their middle that the shard can be split at. Blocks.
+    /// Reads all its versions that have not expired. Answers their bytes, and the key nearest to their middle that the shard can be split at. Blocks.
     ///
     /// # Errors
     /// The engine failed.
     pub fn measure(&self) -> Result<(u64, Option<Key>), isochrone_storage::Error> {
-        let (ranges, written) = {
+        let (ranges, written, threshold) = {
             let g = self.lock();
-            (g.repl.ranges.clone(), g.meter.usage.written)
+            (g.repl.ranges.clone(), g.meter.usage.written, g.repl.gc_threshold)
         };
         // Keys, each with the bytes from it to the next one of its space.
         let mut all: Vec<(Key, u64)> = Vec::new();
@@ -150,6 +150,9 @@ impl Shard {
             let (mut marks, mut step) = (Vec::<(Key, u64)>::new(), 1);
             for row in stored.flat_map(|keys| self.engine.scan(&keys, false)) {
                 let (key, value) = row?;
+                if mvcc::dead_from(&key, &value).is_some_and(|ts| ts <= threshold) {
+                    continue;
+                }
                 let bytes = (key.len() + value.len()) as u64;
                 if let Some((_, sum)) = marks.last_mut().filter(|(_, sum)| *sum < step) {
                     *sum += bytes;

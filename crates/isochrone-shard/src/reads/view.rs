@@ -107,9 +107,10 @@ impl OverlayPiece for PreparedPiece {
         match self.read_body(parts, |key| snapshot.get(key))? {
             Some(bytes) => {
                 versions = Versions::with_capacity(self.rows(), bytes.len());
-                body::visit_rows(&bytes, self.rows(), |key, value| {
-                    versions.push(snapshot, key, c, value.as_ref())
-                })?;
+                let (writes, _) = body::decode(&bytes, self.rows())?;
+                writes
+                    .iter()
+                    .try_for_each(|write| versions.push(snapshot, &write.key, c, write.value.as_ref()))?;
             }
             // Its first version has been collected or cleared since.
             None if may_be_stored => {}

@@ -218,6 +218,7 @@ impl Shard {
         self.engine.raise_version(command::cluster_version(payload)).map_err(|e| fail(e.to_string()))?;
         batch.keep_whole(!self.engine.version().has(version::STAGING));
         batch.divide_rows(self.engine.version().has(version::LARGE_COLUMNS));
+        batch.omit_markers(self.engine.version().has(version::EXPIRY));
 
         let right_here = match &entry {
             Some(Entry { command: Command::Split { right, .. }, .. }) => here(*right),
@@ -720,6 +721,11 @@ fn write_versions(
         batch.set_writer(piece.txn);
     }
     shard.index_changes(piece, c);
+    if let Some(load) = piece.load.as_ref().filter(|_| engine.version().has(version::LOADS))
+        && load.put(batch, engine, c).map_err(|e| e.to_string())?
+    {
+        return Ok(());
+    }
     // T5, T8: the engine refuses a version at or below the newest one.
     match (value, &piece.writes[..]) {
         (Some(parts), [only]) => mvcc::put_version_of_parts(batch, engine, &only.key, c, parts),

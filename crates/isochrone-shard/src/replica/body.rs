@@ -2,6 +2,7 @@
 //!
 //!     one row        its value, which the version points to once it is committed
 //!     several rows   where each key ends (2 bytes a row) | the keys | for each row 0, or 1 + length and the value
+//!     a load         where each key ends | the keys | 2^32 - 1 | blocks of a table, which have keys and values
 //!
 //! A body lies where large values do, under the piece's first key and its candidate timestamp. So it goes with its keys through
 //! splits, merges and snapshots. A long one comes in several log entries, between which other commits pass.
@@ -17,13 +18,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use isochrone_base::codec::{self, DecodeError, put_u64};
-use isochrone_base::{Bytes, KeyRange};
-use isochrone_storage::mvcc::{Overflow, PART_BYTES};
+use isochrone_base::{Bytes, KeyRange, varint};
+use isochrone_storage::mvcc::{Load, Overflow, PART_BYTES};
 use isochrone_storage::{Engine, WriteBatch};
 
 use crate::api::{Error, PieceId, Prepared, Record, Write};
 use crate::config::Config;
-use crate::replica::command::{BodySize, Change, Command, LoggedPiece};
+use crate::replica::command::{BodySize, Change, Command, LoggedPiece, take_load};
 use crate::replica::outcome::Outcome;
 use crate::replica::record::{PreparedPiece, RecordKey, Replicated};
 use crate::replica::rows;
@@ -33,6 +34,9 @@ use crate::service::LocalShards;
 pub const BODY_KEY_BYTES: usize = 2;
 /// Bytes that the keys of a body may take (BD1). A piece with more stays in memory.
 pub const BODY_KEYS_BYTES_MAX: usize = PART_BYTES;
+
+/// In place of the first value's length: the rest is a load.
+const LOAD: u32 = u32::MAX;
 
 /// What a record says of its body.
 #[derive(Debug)]
@@ -52,8 +56,9 @@ impl Body {
     }
 }
 
-/// The body of these writes; `None`: they stay in their record.
-pub(crate) fn encode(writes: &[Write], config: &Config) -> Option<Bytes> {
+/// The body of these writes; `None`: they stay in their record. It has their `load` only if it then fits one entry,
+/// because further entries may come from another leader.
+pub(crate) fn encode(writes: &[Write], load: Option<&[u8]>, config: &Config) -> Option<Bytes> {
     let keys: usize = writes.iter().map(|w| w.key.len() + BODY_KEY_BYTES).sum();
     let values: usize = writes.iter().flat_map(|w| &w.value).map(Bytes::len).sum();
     if writes.len() < 2 {
@@ -69,6 +74,11 @@ pub(crate) fn encode(writes: &[Write], config: &Config) -> Option<Bytes> {
         out.extend_from_slice(&end.to_be_bytes());
     }
     writes.iter().for_each(|w| out.extend_from_slice(&w.key));
+    if let Some(load) = load.filter(|load| keys + varint::BYTES_MAX + load.len() <= entry_bytes(config)) {
+        put_u64(&mut out, LOAD.into());
+        out.extend_from_slice(load);
+        return Some(out.into());
+    }
     for w in writes {
         put_u64(&mut out, w.value.as_ref().map_or(0, |value| value.len() as u64 + 1));
         out.extend_from_slice(w.value.as_deref().unwrap_or_default());
@@ -78,7 +88,11 @@ pub(crate) fn encode(writes: &[Write], config: &Config) -> Option<Bytes> {
 
 /// The bytes of a body that go into the entry that begins at `offset`.
 pub(crate) fn entry_at(body: &Bytes, offset: usize, config: &Config) -> Bytes {
-    body.slice(offset.min(body.len())..body.len().min(offset + config.entry_parts.max(1) * PART_BYTES))
+    body.slice(offset.min(body.len())..body.len().min(offset + entry_bytes(config)))
+}
+
+fn entry_bytes(config: &Config) -> usize {
+    config.entry_parts.max(1) * PART_BYTES
 }
 
 /// Where the key of a row begins in a body of so many rows; for the row behind the last, where the values do.
@@ -102,20 +116,20 @@ fn has_key_in(body: &[u8], rows: usize, range: &KeyRange) -> Option<bool> {
     Some(low < rows && range.contains(key_of(body, rows, low)?))
 }
 
-/// Visits the keys and values of a body of several rows, ascending.
-pub(crate) fn visit_rows<E: From<DecodeError>>(
-    body: &Bytes,
-    rows: usize,
-    mut visit: impl FnMut(&[u8], Option<Bytes>) -> Result<(), E>,
-) -> Result<(), E> {
+/// The writes of a body of several rows, ascending, and their load if they are one.
+pub(crate) fn decode(body: &Bytes, rows: usize) -> Result<(Vec<Change>, Option<Load>), DecodeError> {
     const DAMAGED: DecodeError = DecodeError::Invalid("key of a staged piece");
     let mut values = codec::Reader::new(body.clone());
     values.take(key_start(body, rows, rows).ok_or(DAMAGED)?)?;
+    let mut writes = Vec::with_capacity(rows);
     for row in 0..rows {
-        let value = values.u32()?.checked_sub(1).map(|length| values.take(length as usize)).transpose()?;
-        visit(key_of(body, rows, row).ok_or(DAMAGED)?, value)?;
+        let value = match values.u32()? {
+            LOAD if row == 0 => return take_load(&values.take(values.remaining())?),
+            length => length.checked_sub(1).map(|length| values.take(length as usize)).transpose()?,
+        };
+        writes.push(Change { key: key_of(body, rows, row).ok_or(DAMAGED)?.to_vec(), value });
     }
-    Ok(values.finish()?)
+    values.finish().map(|()| (writes, None))
 }
 
 impl PreparedPiece {
@@ -182,13 +196,8 @@ impl PreparedPiece {
         let body = self.read_body(parts, get).map_err(|e| e.to_string())?;
         let body = body.ok_or_else(|| format!("T16: writes of {} are missing", self.piece.txn))?;
         parts.delete(batch, self.first_key());
-        let mut writes = Vec::with_capacity(self.rows());
-        let push = |key: &[u8], value| {
-            writes.push(Change { key: key.to_vec(), value });
-            Ok(())
-        };
-        visit_rows(&body, self.rows(), push).map_err(|e: DecodeError| e.to_string())?;
-        Ok(LoggedPiece { writes, ..self.piece.clone() })
+        let (writes, load) = decode(&body, self.rows()).map_err(|e| e.to_string())?;
+        Ok(LoggedPiece { writes, load, ..self.piece.clone() })
     }
 }
 
@@ -218,7 +227,7 @@ impl LocalShards {
             let missing =
                 missing.ok_or_else(|| Error::Ambiguous("the staged piece has moved or ended".into()))?;
             let Some(offset) = missing else { return Ok(Prepared::Staged) };
-            let bytes = encode(writes, config).map(|body| entry_at(&body, offset as usize, config));
+            let bytes = encode(writes, None, config).map(|body| entry_at(&body, offset as usize, config));
             let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) else {
                 return Err(Error::Invalid("the piece was staged with other writes".into()));
             };

@@ -22,6 +22,7 @@ use isochrone_base::{
     version,
 };
 use isochrone_kv::sequence::Append;
+use isochrone_storage::mvcc::Load;
 
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
 use crate::lifecycle::admin::Admin;
@@ -34,7 +35,7 @@ pub const VERSION: u8 = 1;
 pub const VERSION_STAGED: u8 = 2;
 /// That of entries that carry follow-ups, drop a range, or belong to a sequence.
 pub const VERSION_PIGGYBACKED: u8 = 3;
-/// That of splits, merges and boundaries that need shards with sets of ranges.
+/// That of loads, and of splits, merges and boundaries that need shards with sets of ranges.
 pub const VERSION_SETS: u8 = 4;
 
 /// The cluster version that an entry needs.
@@ -82,6 +83,8 @@ pub struct LoggedPiece {
     pub max_ts: Timestamp,
     /// W, sorted by key.
     pub writes: Vec<Change>,
+    /// The same writes as blocks of a table, which the log has in their place.
+    pub load: Option<Load>,
     /// What a split that was logged first takes away from the shard was validated in vain (R2).
     pub validated: Validated,
 }
@@ -152,6 +155,8 @@ fn validated(piece: &Piece) -> Option<KeyRange> {
 const VALIDATED: u8 = 2;
 /// The same for a set of ranges.
 const VALIDATED_SET: u8 = 8;
+/// Bit of the mode's byte: the writes are a load.
+const LOAD: u8 = 16;
 
 pub(crate) fn put_pieces(out: &mut Vec<u8>, pieces: &[PieceRef]) {
     put_u64(out, pieces.len() as u64);
@@ -213,6 +218,7 @@ impl LoggedPiece {
             deadline: piece.deadline,
             max_ts: piece.max_ts,
             writes,
+            load: None,
             validated: Validated::Near(validated(piece)),
         }
     }
@@ -256,11 +262,14 @@ impl LoggedPiece {
             Validated::Near(Some(_)) => VALIDATED,
             Validated::Within(_) => VALIDATED_SET,
         };
-        out.push(mode_byte(self.mode) | form);
+        out.push(mode_byte(self.mode) | form | self.load.as_ref().map_or(0, |_| LOAD));
         put_ts(out, self.deadline);
         put_ts(out, self.max_ts);
-        put_u64(out, self.writes.len() as u64);
-        for w in &self.writes {
+        match &self.load {
+            Some(load) => put_bytes(out, load.bytes()),
+            None => put_u64(out, self.writes.len() as u64),
+        }
+        for w in self.writes.iter().take_while(|_| self.load.is_none()) {
             put_bytes(out, &w.key);
             out.push(u8::from(w.value.is_some()));
             if let Some(value) = &w.value {
@@ -284,19 +293,42 @@ impl LoggedPiece {
         let anchor = r.u32()?;
         let candidate = r.ts()?;
         let kind = r.u8()?;
-        let mode = mode_of(kind & !(VALIDATED | VALIDATED_SET))?;
+        let mode = mode_of(kind & !(VALIDATED | VALIDATED_SET | LOAD))?;
         let (deadline, max_ts) = (r.ts()?, r.ts()?);
-        let writes = (0..r.count(2)?)
-            .map(|_| Ok(Change { key: r.key()?, value: take_value(r)? }))
-            .collect::<Result<_, DecodeError>>()?;
+        let (writes, load) = match kind & LOAD {
+            0 => {
+                let writes = (0..r.count(2)?).map(|_| Ok(Change { key: r.key()?, value: take_value(r)? }));
+                (writes.collect::<Result<_, DecodeError>>()?, None)
+            }
+            _ => take_load(&r.bytes()?)?,
+        };
         let validated = match kind & (VALIDATED | VALIDATED_SET) {
             0 => Validated::Near(None),
             VALIDATED => Validated::Near(Some(KeyRange { start: r.key()?, end: r.key()? })),
             VALIDATED_SET => Validated::Within(RangeSet::decode(r)?),
             _ => return Err(DecodeError::Invalid("mode")),
         };
-        Ok(LoggedPiece { txn, piece, pieces, anchor, candidate, mode, deadline, max_ts, writes, validated })
+        Ok(LoggedPiece {
+            txn,
+            piece,
+            pieces,
+            anchor,
+            candidate,
+            mode,
+            deadline,
+            max_ts,
+            writes,
+            load,
+            validated,
+        })
     }
+}
+
+/// A load, and its writes.
+pub(crate) fn take_load(bytes: &[u8]) -> Result<(Vec<Change>, Option<Load>), DecodeError> {
+    let mut writes = Vec::new();
+    let load = Load::decode(bytes, |key, value| writes.push(Change { key, value: Some(value) }));
+    Ok((writes, Some(load.map_err(|_| DecodeError::Invalid("blocks of a load"))?)))
 }
 
 /// The key that finds a piece.
@@ -567,6 +599,7 @@ impl Command {
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
             Command::Admin(admin) if admin.needs_range_sets() => VERSION_SETS,
             Command::Split { cut: Cut::Around(_), .. } => VERSION_SETS,
+            Command::Commit1 { piece: LoggedPiece { load: Some(_), .. }, .. } => VERSION_SETS,
             Command::Admin(_) | Command::Split { cut: Cut::At(_), .. } => VERSION_STAGED,
             Command::DropRange { .. } | Command::Sequenced(_) => VERSION_PIGGYBACKED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
@@ -880,6 +913,7 @@ mod tests {
         let mode = prop_oneof![Just(Mode::AtMax), Just(Mode::AtCandidate), Just(Mode::Staged)];
         (id(), refs, any::<u32>(), any::<(u64, u64)>(), mode, writes, validated).prop_map(
             |(id, pieces, anchor, (c, m), mode, writes, validated)| LoggedPiece {
+                load: None,
                 txn: id.txn,
                 piece: id.piece,
                 pieces,

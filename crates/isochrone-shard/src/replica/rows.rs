@@ -124,6 +124,7 @@ mod tests {
     fn piece(value: usize) -> LoggedPiece {
         let write = |n: u8| Change { key: vec![n; 3], value: Some(vec![n; value].into()) };
         LoggedPiece {
+            load: None,
             txn: TxnId(7),
             piece: PieceNo::default(),
             pieces: Vec::new(),

@@ -176,6 +176,9 @@ impl Reader for Hooked {
 }
 
 impl Engine for Hooked {
+    fn expire(&self, range: &KeyRange, threshold: Timestamp) -> isochrone_storage::Result<()> {
+        self.inner.expire(range, threshold)
+    }
     fn snapshot(&self) -> Arc<dyn Snapshot> {
         let r = self.inner.snapshot();
         self.after_read();

@@ -174,6 +174,9 @@ impl Reader for Fragile {
 }
 
 impl Engine for Fragile {
+    fn expire(&self, range: &KeyRange, threshold: Timestamp) -> isochrone_storage::Result<()> {
+        self.inner.expire(range, threshold)
+    }
     fn snapshot(&self) -> Arc<dyn Snapshot> {
         self.inner.snapshot()
     }

@@ -17,10 +17,11 @@
 
 use std::time::Duration;
 
+use isochrone_base::keyspace::user_index_of;
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
 use isochrone_base::row::{self, ColumnSet};
-use isochrone_base::{Key, Term, Timestamp, Value, bank};
-use isochrone_storage::mvcc;
+use isochrone_base::{Bytes, Key, KeyRange, Term, Timestamp, Value, bank, version};
+use isochrone_storage::mvcc::{self, Load};
 
 use crate::api::{
     AnchorReply, Conflict, Decision, Error, Fix, Mode, Piece, PieceId, Prepared, Record, Write,
@@ -29,7 +30,7 @@ use crate::config::us;
 use crate::reads::read::storage;
 use crate::reads::tscache::key_hash;
 use crate::replica::body;
-use crate::replica::command::{BodySize, Command, LoggedPiece, Validated, find_key};
+use crate::replica::command::{BodySize, Command, LoggedPiece, Validated, find_key, take_load};
 use crate::replica::record::RecordKey;
 use crate::shard::{INFLIGHT_MAX, Inner, Proposal, Shard};
 use crate::waiting::{Blocked, piece_hash};
@@ -176,6 +177,36 @@ impl Shard {
         Ok(None)
     }
 
+    /// What the log gets of a piece, and its body. Many new keys of one index go as a load (ADR 105).
+    fn to_log(&self, piece: &Piece, one_step: bool) -> Result<(LoggedPiece, Option<Bytes>), Error> {
+        let (writes, is_staged) = (&piece.writes[..], piece.mode == Mode::Staged);
+        let mut load = None;
+        if let [first, .., last] = writes
+            && (is_staged || one_step)
+            && writes.len() >= self.config.body_rows_min
+            && user_index_of(&first.key).is_some_and(|index| Some(index) == user_index_of(&last.key))
+            && self.engine.version().has(version::LOADS)
+        {
+            let span = mvcc::Space::Data.range(&KeyRange::new(&*first.key, KeyRange::point(&last.key).end));
+            if self.engine.scan(&span, false).next().transpose().map_err(storage)?.is_none() {
+                load = Load::encode(
+                    writes.iter().map(|write| (&write.key[..], write.value.as_ref())),
+                    piece.txn,
+                );
+            }
+        }
+        let body = is_staged.then(|| body::encode(writes, load.as_deref(), &self.config)).flatten();
+        let logged = match load.filter(|_| one_step) {
+            Some(bytes) => {
+                let (writes, load) = take_load(&bytes).map_err(|e| Error::Invalid(e.to_string()))?;
+                LoggedPiece { writes, load, ..LoggedPiece::outline(piece) }
+            }
+            None if body.is_some() => LoggedPiece::outline(piece),
+            None => LoggedPiece::of(piece),
+        };
+        Ok((logged, body))
+    }
+
     /// R11, and R13 if `one_step`. `patient`: wait for a foreign prepare instead of refusing (R11.4).
     pub(crate) fn evaluate(
         &self,
@@ -195,8 +226,7 @@ impl Shard {
         }
         let key = RecordKey { deadline: piece.deadline, txn: piece.txn, piece: piece.piece };
         let find = find_key(piece.piece, &piece.pieces, piece.writes.first().map(|w| w.key.as_slice()));
-        let body = (piece.mode == Mode::Staged).then(|| body::encode(&piece.writes, &self.config)).flatten();
-        let mut logged = if body.is_some() { LoggedPiece::outline(piece) } else { LoggedPiece::of(piece) };
+        let (mut logged, body) = self.to_log(piece, one_step)?;
         // The noticed pieces on its keys are resolved by its own entry (R35), and count as versions.
         let carries = piece.mode != Mode::Staged && can_carry(&logged);
         let (mut resolutions, mut newest, mut refused) = (Vec::new(), Timestamp::MIN, None);

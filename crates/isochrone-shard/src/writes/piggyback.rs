@@ -67,7 +67,7 @@ impl Queue {
 
 pub(crate) fn can_carry(piece: &LoggedPiece) -> bool {
     let bytes = piece.writes.iter().map(|w| w.key.len() + w.value.as_ref().map_or(0, |value| value.len()));
-    bytes.sum::<usize>() <= CARRIER_BYTES_MAX
+    piece.load.is_none() && bytes.sum::<usize>() <= CARRIER_BYTES_MAX
 }
 
 /// R35, for a noticed piece.

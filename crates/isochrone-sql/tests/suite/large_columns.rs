@@ -102,10 +102,7 @@ async fn errors_history_and_undo_have_whole_rows() {
     let (before, rows) = (c.rows("select cluster_timestamp()").await.remove(0), c.rows(digest).await);
     c.ok("update large set n = 5, b = long('new')").await;
     let changes = format!("from isochrone.changes('{before}')");
-    assert_eq!(
-        c.rows(&format!("select distinct length(new->>'a') {changes}")).await,
-        ["9600"]
-    );
+    assert_eq!(c.rows(&format!("select distinct length(new->>'a') {changes}")).await, ["9600"]);
     let txn = c.rows(&format!("select distinct txn {changes}")).await.remove(0);
     c.ok(&format!("select isochrone.revert('{txn}', '{before}')")).await;
     assert_eq!(c.rows(digest).await, rows);

@@ -15,7 +15,7 @@ use crate::{Error, Reader, Result, WriteBatch};
 /// Fewer rows are not worth a run, which every later lookup in the batch has to pass.
 const ROWS_MIN: usize = 64;
 /// Longer values are shared with the memtable, and a run would copy them.
-const VALUE_BYTES_MAX: usize = 4 << 10;
+pub(super) const VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// False: the writes do not suit runs, and the batch is unchanged.
 pub(super) fn put_as_runs<'a, R: Reader + ?Sized>(
@@ -48,7 +48,7 @@ pub(super) fn put_as_runs<'a, R: Reader + ?Sized>(
         let mut supersede = |at: Timestamp, flags, writer, rest: &[u8]| {
             history.push([&prefix, &(!at.0).to_be_bytes()], |out| put_row(out, ts, flags, writer, rest));
         };
-        if value.is_none() {
+        if value.is_none() && !batch.omits_markers {
             // The deletion's marker.
             supersede(ts, FLAG_TOMBSTONE, 0, &[]);
         }

@@ -113,6 +113,11 @@ impl Divided {
         self
     }
 
+    /// Has it a value that no later version has?
+    pub fn owns_a_value(&self) -> bool {
+        self.places.iter().any(|place| !place.is_passed_on)
+    }
+
     fn has_place_in(&self, value: Overflow) -> bool {
         self.places.iter().any(|place| place.value == value)
     }

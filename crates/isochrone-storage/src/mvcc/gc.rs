@@ -6,9 +6,10 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
 use super::read::{history_ts, value_of};
 use super::{
-    Space, StoredValue, data_key, decode, history_prefix, history_range, parse_history_key, read, user_key,
+    Divided, FLAG_DIVIDED, FLAG_TOMBSTONE, FLAG_VALUE, Space, decode, deleted_at, history_prefix,
+    history_range, overflow_range, parse_history_key, parts, user_key,
 };
-use crate::{Reader, Result, WriteBatch};
+use crate::{Engine, Reader, Result, WriteBatch};
 
 /// How much one pass of [`gc`] may do.
 #[derive(Clone, Copy, Debug)]
@@ -34,22 +35,33 @@ pub struct GcProgress {
     pub resume: Option<Key>,
     /// History entries looked at.
     pub entries: usize,
-    /// Versions dropped: superseded ones and deletions.
+    /// Versions dropped with their large values.
     pub versions: u64,
     /// Bytes of keys and values dropped.
     pub bytes: u64,
 }
 
-/// One pass of garbage collection over a range of user keys: finds history entries superseded at or below the threshold,
-/// and deletions at or below it that have nothing left below them. It walks the history backwards (oldest version of
-/// a key first, invariant 2), within the budget, and goes on at `resume` of the pass before.
+/// The timestamp from which no read needs this row of the engine (invariant 2). A version that has the last
+/// reference to a large value has none, because that value has to go with it.
+#[inline]
+pub fn dead_from(physical: &[u8], row: &[u8]) -> Option<Timestamp> {
+    if physical.first() == Some(&Space::Data.byte()) {
+        return deleted_at(row);
+    }
+    let (superseded, flags, _, rest) =
+        (physical.first() == Some(&Space::History.byte())).then(|| parts(row).ok())??;
+    let is_alone = || Divided::decode(Bytes::copy_from_slice(rest)).is_ok_and(|row| !row.owns_a_value());
+    (matches!(flags, FLAG_VALUE | FLAG_TOMBSTONE) || flags == FLAG_DIVIDED && is_alone())
+        .then_some(superseded)
+}
+
+/// One pass of garbage collection over a range of user keys. The first one lets the engine [expire](Engine::expire)
+/// the dead rows. Only if the range has large values, the passes read its history, backwards and within the budget, to
+/// remove those of versions that were superseded at or below the threshold. Each goes on at `resume` of the one before.
 ///
-/// It costs a read of the range's whole history, whether or not there is something to drop.
-///
-/// The caller writes the batch before it writes any version into the range (a key could get a new version where a
-/// deletion is being removed); running it where the shard's entries are applied gives that.
-pub fn gc<R: Reader + ?Sized>(
-    reader: &R,
+/// Nobody may write versions into the range until the caller has written the batch.
+pub fn gc(
+    engine: &dyn Engine,
     range: &KeyRange,
     threshold: Timestamp,
     budget: GcBudget,
@@ -60,10 +72,16 @@ pub fn gc<R: Reader + ?Sized>(
         return Ok(done);
     }
     let mut history = history_range(range);
-    if let Some(resume) = resume {
-        history.end = resume;
+    match resume {
+        Some(resume) => history.end = resume,
+        None => [&history, &Space::Data.range(range)]
+            .into_iter()
+            .try_for_each(|rows| engine.expire(rows, threshold))?,
     }
-    for row in reader.scan(&history, true) {
+    if engine.scan(&overflow_range(range), false).next().transpose()?.is_none() {
+        return Ok(done);
+    }
+    for row in engine.scan(&history, true) {
         let (physical, bytes) = row?;
         if done.entries == budget.entries || done.bytes >= budget.bytes {
             // Everything from the last entry looked at upwards is done; this one is not.
@@ -74,18 +92,10 @@ pub fn gc<R: Reader + ?Sized>(
         }
         done.entries += 1;
         let (superseded, held) = decode(bytes.clone())?;
-        if superseded > threshold {
+        if superseded > threshold || dead_from(&physical, &bytes).is_some() {
             continue;
         }
-        let (key, ts) = parse_history_key(&physical)?;
-        // A marker and nothing else is superseded when it begins (invariant 4).
-        if superseded == ts && matches!(held, StoredValue::Deletion(_)) {
-            let newest = read::newest_row(reader, &key)?;
-            if matches!(newest, Some((at, StoredValue::Deletion(_))) if at == ts) {
-                done.bytes += (key.len() + 1 + bytes.len()) as u64;
-                done.batch.delete(data_key(&key));
-            }
-        }
+        let (key, _) = parse_history_key(&physical)?;
         done.bytes += held.delete_parts(&mut done.batch, &key);
         done.versions += 1;
         done.bytes += (physical.len() + bytes.len()) as u64;

@@ -6,13 +6,13 @@
 //!
 //! Invariants:
 //! 1. Versions of a key arrive in ascending order of their timestamps ([`put_version`] refuses others).
-//! 2. A key with a version in the history has one in the data space, until [`gc`] has removed a deletion; `gc`
-//!    removes the history below a deletion before the deletion.
-//! 3. A history entry is the answer for timestamps in `[ts, superseded)` and for no others. So whatever `gc` left
+//! 2. A superseded version is [dead](dead_from) from its supersession on, and a deletion from its own timestamp. Dead
+//!    rows at or below the GC threshold may go in any order.
+//! 3. A history entry is the answer for timestamps in `[ts, superseded)` and for no others. So whatever has been left
 //!    behind, nothing deleted comes back.
-//! 4. A deletion has a marker in the history, under its own timestamp and with `superseded == ts`, which stands for
-//!    no time at all: `gc`, which reads the history only, finds deletions by it. When the deletion is superseded, its
-//!    ordinary entry replaces the marker.
+//! 4. Before cluster version 4 a deletion has a marker in the history, under its own timestamp and with
+//!    `superseded == ts`, which stands for no time at all. Earlier releases find deletions by it. When the deletion is
+//!    superseded, its ordinary entry replaces the marker.
 //!
 //! A deletion stays in the data space until it is collected. Scans pass runs of them with [`Skipping`].
 //!
@@ -33,6 +33,7 @@ mod dead_spans;
 mod deletions;
 mod gc;
 mod keys;
+mod load;
 mod newest;
 mod overflow;
 mod overlay;
@@ -44,11 +45,12 @@ pub use columns::COLUMN_BYTES_MAX;
 pub use copy::CopiedRows;
 pub use dead_spans::{DeadSpanLimits, DeadSpans};
 pub use deletions::pass_deletions;
-pub use gc::{GcBudget, GcProgress, gc, logical_hash};
+pub use gc::{GcBudget, GcProgress, dead_from, gc, logical_hash};
 pub use keys::{
     Space, data_key, history_between, history_key, history_prefix, history_range, history_upto, lock_key,
     lock_range, parse_history_key, record_key, record_prefix, state_key, state_prefix, user_key,
 };
+pub use load::Load;
 pub use newest::Newest;
 pub use overflow::{Overflow, PART_BYTES, overflow_range, parse_overflow_key};
 pub use overlay::{Overlay, OverlayPiece, Versions};
@@ -287,7 +289,7 @@ fn supersede<R: Reader + ?Sized>(
         };
         batch.put(history_key(key, newest), superseded.row(ts));
     }
-    if matches!(new, New::Deletion) {
+    if matches!(new, New::Deletion) && !batch.omits_markers {
         // The marker of invariant 4.
         batch.put(history_key(key, ts), StoredValue::Deletion(0).row(ts));
     }

@@ -1,4 +1,5 @@
-//! The newest versions of many keys: by one scan while the keys lie close together, else by a lookup each.
+//! The newest versions of many keys: by one scan while the keys lie close together, else by lookups that
+//! share a pass over the tree.
 //!
 //! A step of a scan costs a fraction of a lookup, and one step answers for all absent keys up to the next row. The scan is given up
 //! when it passes more than [`SKIPS_A_KEY`] other rows for each key asked for.
@@ -6,9 +7,10 @@
 use std::iter::Peekable;
 
 use isochrone_base::row::ColumnSet;
-use isochrone_base::{KeyRange, Timestamp};
+use isochrone_base::{Key, KeyRange, Timestamp};
 
-use super::{Space, StoredValue, Version, decode, read, user_key};
+use super::{Space, StoredValue, Version, data_key, decode, read, user_key};
+use crate::engine::Lookups;
 use crate::{Reader, Result, ScanIter};
 
 /// Fewer keys do not pay for opening a scan.
@@ -20,12 +22,15 @@ pub struct Newest<'a, R: ?Sized> {
     reader: &'a R,
     scan: Option<Peekable<ScanIter>>,
     skips_left: usize,
+    /// With room for a physical key. `None`: there are only a few keys.
+    lookups: Option<(Lookups<'a>, Key)>,
 }
 
 impl<'a, R: Reader + ?Sized> Newest<'a, R> {
     /// For these keys, which are then asked for in the same order, each once at most.
     pub fn of<'k>(reader: &'a R, keys: impl ExactSizeIterator<Item = &'k [u8]> + Clone) -> Self {
-        let mut scan = None;
+        let (mut scan, lookups) =
+            (None, (keys.len() >= SCAN_KEYS_MIN).then(|| (reader.lookups(), data_key(&[]))));
         if keys.len() >= SCAN_KEYS_MIN
             && keys.clone().is_sorted_by(|a, b| a < b)
             && let (Some(first), Some(last)) = (keys.clone().next(), keys.last())
@@ -33,7 +38,7 @@ impl<'a, R: Reader + ?Sized> Newest<'a, R> {
             let range = KeyRange { start: first.to_vec(), end: KeyRange::point(last).end };
             scan = Some(reader.scan(&Space::Data.range(&range), false).peekable());
         }
-        Newest { reader, scan, skips_left: SCAN_KEYS_MIN }
+        Newest { reader, scan, skips_left: SCAN_KEYS_MIN, lookups }
     }
 
     /// When the newest version of the next key was committed. A large value is not read.
@@ -62,7 +67,10 @@ impl<'a, R: Reader + ?Sized> Newest<'a, R> {
                 self.scan = None;
             }
         }
-        read::newest_row(self.reader, key)
+        let Some((get, physical)) = &mut self.lookups else { return read::newest_row(self.reader, key) };
+        physical.truncate(1);
+        physical.extend_from_slice(key);
+        get(physical)?.map(decode).transpose()
     }
 }
 

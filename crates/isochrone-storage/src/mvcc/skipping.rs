@@ -1,4 +1,5 @@
-//! A snapshot whose scans of the data space skip dead spans, and report new ones.
+//! A snapshot whose scans of the data space skip deletions: whole blocks of them in the engine, and dead spans. They
+//! also report new spans.
 //!
 //! Invariant
 //!   DD3  A scan leaves out only keys whose newest complete version, at some moment of the scan, was a
@@ -13,9 +14,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use isochrone_base::memory::Budget;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 
+use isochrone_lsm::Skip;
+
 use super::dead_spans::LEARN_KEYS_MAX;
 use super::{DeadSpans, Space, deleted_at};
-use crate::engine::Visitor;
+use crate::engine::{Lookups, Visitor};
 use crate::{Counted, Reader, Result, ScanIter, Snapshot};
 
 /// A longer run of deletions is reported in parts.
@@ -29,6 +32,7 @@ struct Shared {
     spans: Arc<DeadSpans>,
     ts: Timestamp,
     budget: Option<Arc<Budget>>,
+    skip: Arc<Skip>,
     newest_skipped: AtomicU64,
     stepped_over: AtomicUsize,
 }
@@ -41,6 +45,7 @@ impl Skipping {
             spans: spans.clone(),
             ts,
             budget,
+            skip: Arc::new(Skip::new(ts.0)),
             newest_skipped: AtomicU64::new(Timestamp::MIN.0),
             stepped_over: AtomicUsize::new(0),
         }))
@@ -57,7 +62,7 @@ impl Skipping {
 
     /// No deletion that its scans have left out is above this.
     pub fn newest_skipped(&self) -> Timestamp {
-        Timestamp(self.0.newest_skipped.load(Relaxed))
+        Timestamp(self.0.newest_skipped.load(Relaxed).max(self.0.skip.newest()))
     }
 
     /// The deletions that its finished scans have not left out.
@@ -73,17 +78,21 @@ impl Reader for Skipping {
         self.0.snapshot.get(key)
     }
 
+    fn lookups(&self) -> Lookups<'_> {
+        self.0.snapshot.lookups()
+    }
+
     fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
         let Some(mut cursor) = Cursor::open(&self.0, range, reverse) else {
             return self.0.snapshot.scan(range, reverse);
         };
-        let mut rows = self.0.snapshot.scan(&cursor.rest, reverse);
+        let mut rows = self.0.snapshot.scan_skipping(&cursor.rest, reverse, &self.0.skip);
         Box::new(std::iter::from_fn(move || {
             let row = rows.next();
             if let Some(Ok((key, version))) = &row
                 && cursor.must_seek_after(key, version)
             {
-                rows = cursor.shared.snapshot.scan(&cursor.rest, reverse);
+                rows = cursor.shared.snapshot.scan_skipping(&cursor.rest, reverse, &cursor.shared.skip);
             }
             row
         }))
@@ -99,7 +108,7 @@ impl Reader for Skipping {
         };
         let mut seeks = true;
         while std::mem::take(&mut seeks) {
-            self.0.snapshot.visit(&cursor.rest.clone(), &mut |key, version| {
+            self.0.snapshot.visit_skipping(&cursor.rest.clone(), &self.0.skip, &mut |key, version| {
                 let goes_on = visit(key, version);
                 seeks = goes_on && cursor.must_seek_after(key, version);
                 goes_on && !seeks

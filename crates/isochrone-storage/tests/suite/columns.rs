@@ -113,8 +113,7 @@ fn history(seed: u64) -> Result<(), String> {
     assert_eq!(hash(&engines[0])?, hash(&engines[1])?, "seed {seed}");
     for engine in &engines {
         let mut batch = WriteBatch::new();
-        (0..2)
-            .for_each(|n| _ = mvcc::put_version(&mut batch, engine, &key(n), Timestamp(50), None).unwrap());
+        (0..2).for_each(|n| _ = mvcc::put_version(&mut batch, engine, &key(n), Timestamp(50), None).unwrap());
         engine.write(batch).unwrap();
         collect(engine, Timestamp(50));
         assert_eq!(engine.scan(&KeyRange::all(), false).count(), 0, "seed {seed}");

@@ -198,6 +198,8 @@ fn run(rig: &dyn Rig, ops: Vec<Op>, large: bool) {
             break;
         }
     }
+    engine.flush().unwrap();
+    rig.compact();
     assert_eq!(engine.scan(&Space::History.all(), false).count(), 0);
     let live = model.values().filter(|v| v[v.len() - 1].1.is_some()).count();
     let parts = |v: &Vec<u8>| if v.len() > PART_BYTES { v.len().div_ceil(PART_BYTES) } else { 0 };
