@@ -55,8 +55,8 @@ pub mod tag {
     pub const PARTS: u8 = 26;
     /// length, then: oid of the type, its binary form
     pub const BINARY: u8 = 27;
-    /// no payload; only in a partial row
-    pub const OMITTED: u8 = 28;
+    /// no payload; only in a partial row. No text has this byte, and no varint ends with it.
+    pub const OMITTED: u8 = 0xff;
 }
 
 /// The length of the value that these bytes begin with, tag included. They need not have all of it.
@@ -100,10 +100,15 @@ pub fn is_row_key(key: &[u8]) -> bool {
     matches!(keyspace::user_index_of(key), Some((_, 0)))
 }
 
-/// Is the value of this key a partial row?
+/// Is the value of this key a partial row? Whoever stores other values under such keys, as a topic does with the
+/// offsets of its groups, must see to it that none of them is.
 #[inline]
 pub fn is_partial(key: &[u8], value: &[u8]) -> bool {
-    value.first() == Some(&PARTIAL) && is_row_key(key) && omitted(value).next().is_some()
+    let ends_the_row = |(_, last): (u64, &[u8])| last.as_ptr_range().end == value.as_ptr_range().end;
+    value.first() == Some(&PARTIAL)
+        && is_row_key(key)
+        && omitted(value).next().is_some()
+        && columns(value).last().is_some_and(ends_the_row)
 }
 
 /// The ids of the columns that a row omits.

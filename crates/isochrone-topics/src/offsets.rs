@@ -193,6 +193,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_offset_is_taken_for_a_partial_row() {
+        let key = prefix(keyspace::FIRST_USER_TABLE, "group");
+        let epochs = (-300..300).chain([i32::MIN, -8_192, -16_384, i32::MAX]).map(Some).chain([None]);
+        let texts = (0..=0xff).map(char::from).flat_map(|c| [1, 2, 255].map(|n| c.to_string().repeat(n)));
+        for metadata in texts.chain([String::new()]) {
+            for leader_epoch in epochs.clone() {
+                let offset = Offset { next: 1, metadata: metadata.clone(), leader_epoch };
+                assert!(!isochrone_base::row::is_partial(&key, &offset.encode()), "{offset:?}");
+            }
+        }
+    }
+
+    #[test]
     fn offsets_without_a_leader_epoch_have_the_bytes_of_version_3() {
         let offset = |leader_epoch| Offset { next: 1, metadata: "m".into(), leader_epoch };
         let pending = |epoch| Pending([((7, 0), offset(None)), ((7, 1), offset(epoch))].into());
