@@ -165,7 +165,11 @@ pub(crate) async fn lock(
     input: &mut [Datum],
     x: &mut Exec<'_>,
 ) -> Result<Option<Locked>, Error> {
-    let is_as_found = |row: &[Datum]| slots.iter().zip(row).all(|(s, now)| input[*s] == *now);
+    // The scan and the lock may omit different columns (LC1). The statement uses none of them.
+    let is_unused =
+        |found: &Datum, now: &Datum| matches!((found, now), (Datum::Omitted, _) | (_, Datum::Omitted));
+    let is_as_found =
+        |row: &[Datum]| slots.iter().zip(row).all(|(s, now)| is_unused(&input[*s], now) || input[*s] == *now);
     let locked = lock_found(&writer.rows, (key, mode, x.state.target_columns), is_as_found, x).await?;
     if locked.as_ref().is_none_or(|locked| locked.moved_to.is_none())
         && x.state.written_by_routines.contains(&writer.table.oid)
@@ -173,8 +177,12 @@ pub(crate) async fn lock(
     {
         return Err(already_modified());
     }
-    if let Some(locked) = locked.as_ref().filter(|locked| locked.is_changed) {
-        slots.iter().zip(&locked.row).for_each(|(s, now)| input[*s] = now.clone());
+    if let Some(locked) = &locked {
+        for (slot, now) in slots.iter().zip(&locked.row) {
+            if locked.is_changed || is_unused(&input[*slot], now) {
+                input[*slot] = now.clone();
+            }
+        }
     }
     Ok(locked)
 }

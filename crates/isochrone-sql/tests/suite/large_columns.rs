@@ -90,6 +90,23 @@ async fn an_update_of_small_columns_buffers_no_large_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_row_is_unchanged_whichever_columns_its_scan_and_its_lock_omit() {
+    for layout in LAYOUTS {
+        let fixture = layout.start(2).await;
+        let mut clients = [fixture.client(0).await, fixture.client(1).await];
+        let rows = "select i, 0, repeat('x', i / 3000 * 9000) from generate_series(1, 3020) i";
+        clients[0].ok("create table t (id int primary key, n int, doc text); create sequence s").await;
+        clients[0].ok(&format!("insert into t {rows}")).await;
+        for client in &mut clients {
+            client.ok("begin isolation level read committed").await;
+            client.ok("update t set n = nextval('s') where n >= 0 and id % 2 = 0; commit").await;
+            let drawn = "select max(n) - min(n) + 1, sum(length(doc)) from t where id % 2 = 0";
+            assert_eq!(client.rows(drawn).await, ["1510|99000"], "{layout:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn errors_history_and_undo_have_whole_rows() {
     let mut c = Client::new(&database()).await;
     c.ok(SET_UP).await;
