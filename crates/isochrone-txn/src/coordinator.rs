@@ -176,6 +176,28 @@ impl Coordinator {
         self.staging.room.acquire_many(kib).await.ok()
     }
 
+    /// Begins a request with many rows in a task of its own, so that a leaseholder on this node evaluates it while the
+    /// caller makes the next one. Dropped, the request is given up like one that is on its way to another node.
+    pub(crate) fn in_task<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+        &self,
+        request: F,
+    ) -> impl Future<Output = Result<T, Error>> + use<T, F> {
+        let mut task = tokio::task::JoinSet::new();
+        task.spawn_on(request, &self.runtime);
+        async move {
+            match task
+                .join_next()
+                .await
+                .expect("it has a task")
+                .map_err(tokio::task::JoinError::try_into_panic)
+            {
+                Ok(answer) => answer,
+                Err(Ok(panic)) => std::panic::resume_unwind(panic),
+                Err(Err(_)) => Err(Error::Unavailable("the node is stopping".into())),
+            }
+        }
+    }
+
     /// Commits of several pieces that are under way.
     pub fn memory_usage(&self) -> MemoryUsage {
         let max = self.config.unfinished_max;

@@ -133,8 +133,8 @@ enum End {
     Split(Vec<Write>),
 }
 
-async fn send(coordinator: &Coordinator, piece: Piece) -> Result<(usize, End), Error> {
-    let at = piece.piece as usize;
+async fn send(coordinator: Arc<Coordinator>, piece: Piece) -> Result<(usize, End), Error> {
+    let (coordinator, at) = (&*coordinator, piece.piece as usize);
     let client = &coordinator.client;
     let bytes = piece.writes.iter().map(weight).sum();
     let room = coordinator.room_to_stage(bytes).await;
@@ -224,7 +224,7 @@ pub(crate) async fn stage(
             };
             // Large rows come from their file one or two at a time.
             alone = piece.writes.iter().map(weight).sum::<usize>() > staging.parallel * staging.piece_bytes;
-            under_way.push(send(coordinator, piece));
+            under_way.push(coordinator.in_task(send(coordinator.clone(), piece)));
         }
         match under_way.next().await {
             None => return Ok(staged),

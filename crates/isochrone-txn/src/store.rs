@@ -122,36 +122,41 @@ impl Store {
 
     async fn write_all(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
         let batches = batches(&self.coordinator, rows);
-        let writes: Vec<_> = batches.into_iter().map(|batch| self.write_batch(batch, backfill)).collect();
-        let mut answers = iter(writes).buffer_unordered(BULK_PARALLEL);
+        let write = |batch| async move {
+            self.coordinator.in_task(write_batch(self.coordinator.clone(), batch, backfill)).await
+        };
+        let mut answers =
+            iter(Vec::from_iter(batches.into_iter().map(write))).buffer_unordered(BULK_PARALLEL);
         let mut result = Ok(());
         while let Some(answer) = answers.next().await {
             result = result.and(answer);
         }
         result
     }
+}
 
-    /// One batch, which lies in one shard unless that is split meanwhile. A new attempt starts only when the
-    /// last one is known to be aborted: a copy of it that arrives late would otherwise write over what came
-    /// after.
-    async fn write_batch(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
-        let (coordinator, mut left, mut attempt) = (&self.coordinator, vec![rows], 0);
-        let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
-        while let Some(rows) = left.pop() {
-            let request = Request::bulk(coordinator.new_txn_id(), rows.iter().cloned(), backfill);
-            match commit_request(coordinator.clone(), request).await {
-                Err(e)
-                    if e.retriable() && attempt + 1 < coordinator.config.own_attempts_max && is_in_time() =>
-                {
-                    coordinator.backoff.wait(attempt).await;
-                    attempt += 1;
-                    left.extend(batches(coordinator, rows));
-                }
-                other => other.map(drop)?,
+/// One batch, which lies in one shard unless that is split meanwhile. A new attempt starts only when the
+/// last one is known to be aborted: a copy of it that arrives late would otherwise write over what came
+/// after.
+async fn write_batch(
+    coordinator: Arc<Coordinator>,
+    rows: Vec<(Key, Value)>,
+    backfill: Option<Backfill>,
+) -> Result<(), Error> {
+    let (coordinator, mut left, mut attempt) = (&coordinator, vec![rows], 0);
+    let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
+    while let Some(rows) = left.pop() {
+        let request = Request::bulk(coordinator.new_txn_id(), rows.iter().cloned(), backfill);
+        match commit_request(coordinator.clone(), request).await {
+            Err(e) if e.retriable() && attempt + 1 < coordinator.config.own_attempts_max && is_in_time() => {
+                coordinator.backoff.wait(attempt).await;
+                attempt += 1;
+                left.extend(batches(coordinator, rows));
             }
+            other => other.map(drop)?,
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// Sorts rows (of equal keys the last one stays) and cuts them by shard and size.
