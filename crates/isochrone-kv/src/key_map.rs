@@ -7,6 +7,7 @@
 //! pointer to a key and an insert allocates none. The order is that of the bytes.
 
 use std::cmp::Ordering;
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use isochrone_base::{Key, KeyRange};
@@ -75,7 +76,7 @@ type Place = (usize, usize);
 #[derive(Debug)]
 pub struct KeyMap<V> {
     /// None is empty.
-    runs: Vec<Vec<(MapKey, V)>>,
+    runs: VecDeque<Vec<(MapKey, V)>>,
     len: usize,
     /// The run and the place in it, as one number. It is only a hint.
     last_found: AtomicUsize,
@@ -83,7 +84,7 @@ pub struct KeyMap<V> {
 
 impl<V> Default for KeyMap<V> {
     fn default() -> KeyMap<V> {
-        KeyMap { runs: Vec::new(), len: 0, last_found: 0.into() }
+        KeyMap { runs: VecDeque::new(), len: 0, last_found: 0.into() }
     }
 }
 
@@ -114,7 +115,7 @@ impl<V> KeyMap<V> {
         // A key belongs to the last run that does not begin above it.
         let begins_above = |run: &[(MapKey, V)]| order(&run[0].0).is_gt();
         if run > 0 && begins_above(&self.runs[run]) || run < last && !begins_above(&self.runs[run + 1]) {
-            run = self.runs[1..].partition_point(|run| !begins_above(run));
+            run = self.runs.partition_point(|run| !begins_above(run)).saturating_sub(1);
         }
         let (keys, mut from) = (&self.runs[run], 0);
         let found = loop {
@@ -168,7 +169,7 @@ impl<V> KeyMap<V> {
 
     fn insert_at(&mut self, (mut run, mut at): Place, key: &[u8], value: V) -> Place {
         if self.runs.is_empty() {
-            self.runs.push(Vec::new());
+            self.runs.push_back(Vec::new());
         } else if self.runs[run].len() == RUN_KEYS_MAX {
             // Keys that are appended leave full runs behind.
             let is_appended = (run + 1, at) == (self.runs.len(), RUN_KEYS_MAX);
