@@ -228,7 +228,7 @@ impl DeadSpans {
     fn survey(&self, gaps: Vec<KeyRange>, horizon: Timestamp) -> Survey {
         let (snapshot, mut survey, mut total) = (self.engine.snapshot(), Survey::default(), 0);
         for gap in gaps {
-            let (mut newest, mut keys, mut is_whole) = (Timestamp::MIN, 0, true);
+            let (mut newest, mut keys, mut cut_at) = (Timestamp::MIN, 0, None);
             let read = snapshot.visit(&gap, &mut |key, version| {
                 match deleted_at(version) {
                     Some(ts) => {
@@ -237,13 +237,17 @@ impl DeadSpans {
                     }
                     None => survey.alive.push(key.to_vec()),
                 }
-                is_whole = total <= LEARN_KEYS_MAX && survey.alive.len() <= WATCH_KEYS_MAX;
-                is_whole
+                // The scan that reported the gap may have passed far more deletions, in whole blocks.
+                cut_at = (total > LEARN_KEYS_MAX).then(|| key.to_vec());
+                cut_at.is_none() && survey.alive.len() <= WATCH_KEYS_MAX
             });
-            if read.is_err() || !is_whole {
+            if read.is_err() || survey.alive.len() > WATCH_KEYS_MAX {
                 break;
             }
-            survey.spans.push((gap.start, Span { end: gap.end, newest, keys }));
+            survey.spans.push((gap.start, Span { end: cut_at.unwrap_or(gap.end), newest, keys }));
+            if total > LEARN_KEYS_MAX {
+                break;
+            }
         }
         survey
     }

@@ -170,6 +170,14 @@ fn the_queues_of_one_index_have_a_span_each() {
 }
 
 #[test]
+fn a_report_of_very_many_deletions_is_learned_in_parts() {
+    let (mut table, keys) = (Table::new(DeadSpanLimits::default()), 2 * LEARN_KEYS_MAX as u32 + 500);
+    table.write((0..keys).map(key), false);
+    (0..2).for_each(|_| table.spans.learn(&Space::Data.range(&KeyRange::all())));
+    assert_eq!(table.first(&KeyRange::all(), false, 0, 1), (Vec::new(), 500));
+}
+
+#[test]
 fn an_old_snapshot_still_skips_old_spans() {
     let limits = DeadSpanLimits { span_keys_max: 1_024, recent_bytes_max: 0, ..DeadSpanLimits::default() };
     let mut table = Table::new(limits);
