@@ -618,23 +618,26 @@ impl Shards {
         self.engine.wait_for_compaction();
         let Some(s) = self.get(shard) else { return Ok(None) };
         let _applying = s.applying.lock().expect("nothing panics while entries are applied");
-        let (ranges, threshold) = {
+        let (ranges, threshold, newest) = {
             let g = s.lock();
             if g.retired {
                 return Ok(None);
             }
-            (g.repl.ranges.clone(), g.repl.gc_threshold)
+            (g.repl.ranges.clone(), g.repl.gc_threshold, g.repl.newest)
         };
+        if resume.is_none() {
+            let bytes =
+                ranges.iter().map(|range| self.engine.approximate_bytes(&mvcc::history_range(range))).sum();
+            s.lock().meter.count_expiry(bytes, threshold, newest);
+        }
         // A pass stays in one range. They go from the last key of the history to the first.
         let histories = ranges.iter().rev().map(|range| (range, mvcc::history_range(range)));
         let mut left =
             histories.filter(|(_, history)| resume.as_ref().is_none_or(|end| history.start < *end));
         let Some((range, history)) = left.next() else { return Ok(None) };
         let end = resume.clone().filter(|end| history.contains(end));
-        // What may expire counts as a change, so that the shard is measured again when that is much.
-        let expiring = if end.is_none() { self.engine.approximate_bytes(&history) } else { 0 };
         let progress = mvcc::gc(&*self.engine, range, threshold, mvcc::GcBudget::default(), end)?;
-        s.lock().meter.usage.written += expiring + progress.bytes;
+        s.lock().meter.usage.expired += progress.bytes;
         self.engine.write(progress.batch)?;
         Ok(progress.resume.or(left.next().map(|_| history.start)))
     }

@@ -30,6 +30,8 @@ pub(crate) struct Compaction {
     tombstones: RangeTombstones,
     /// The runs whose rows are older than those of its inputs.
     older: Vec<Run>,
+    /// The highest threshold of expiry in its range, which spares most rows the search for theirs.
+    threshold_max: u64,
     /// The next one comes last.
     fences: Vec<Key>,
     garbage: Arc<Garbage>,
@@ -61,6 +63,7 @@ impl Compaction {
             rows: Merge::new(version.runs.iter().map(source).collect(), &KeyRange::all(), false),
             tombstones: RangeTombstones(tombstones.cloned().collect()),
             older: older_runs(version, &plan, &inputs),
+            threshold_max: version.expiry.within(&plan.range).max().unwrap_or(0),
             fences: plan.fences(version, &view.files.config).into_iter().rev().collect(),
             garbage,
             output,
@@ -86,7 +89,9 @@ impl Compaction {
             bytes += row.bytes();
             let dead_from = |value: &mut Bytes| (self.view.files.layout.dead_from)(&row.key, value);
             row.value.take_if(|value| {
-                dead_from(value).is_some_and(|time| time <= self.view.version.expiry.at(&row.key))
+                let has_expired =
+                    |time| time <= self.threshold_max && time <= self.view.version.expiry.at(&row.key);
+                dead_from(value).is_some_and(has_expired)
             });
             if self.tombstones.hides(&row) || row.value.is_none() && !may_have(&self.older, &row.key) {
                 continue;

@@ -117,6 +117,11 @@ impl Blocks {
         &self.0.bytes
     }
 
+    /// Their size before compression.
+    pub fn plain_bytes(&self) -> u64 {
+        self.0.plain_bytes
+    }
+
     /// From their first key to their last.
     pub fn range(&self) -> &KeyRange {
         &self.0.range

@@ -182,7 +182,8 @@ impl Writer {
         self.hashes.extend_from_slice(&load.hashes);
         properties.rows += load.hashes.len() as u64;
         (properties.plain_bytes, properties.data_bytes) = (properties.plain_bytes + load.plain_bytes, end);
-        // The lowest number is still above those of older tables, and below those of newer rows (MT3).
+        // The lowest number is still above those of older tables, and below those of newer rows (MT3). No table is
+        // ingested between two loads of a memtable, because a flush follows each ingestion.
         properties.seqno_min = properties.seqno_min.min(load.seqno);
         properties.seqno_max = properties.seqno_min;
         properties.stamps.pop_if(|[_, stamp]| *stamp == load.stamp || bank::has("loads-share-a-stamp"));

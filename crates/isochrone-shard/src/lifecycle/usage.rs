@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::{Key, NodeId, RangeSet, keyspace};
+use isochrone_base::{Key, NodeId, RangeSet, Timestamp, keyspace};
 use isochrone_storage::mvcc::{self, Space};
 
 use crate::shard::Shard;
@@ -27,6 +27,8 @@ pub struct Usage {
     pub measured: Option<u64>,
     /// Bytes of entries applied since.
     pub written: u64,
+    /// About the bytes of the versions that have expired since.
+    pub expired: u64,
     /// Requests a second in the last window.
     pub load: u64,
     /// Of these, those of other gateways.
@@ -45,6 +47,8 @@ struct Sample {
 #[derive(Default)]
 pub(crate) struct Meter {
     pub(crate) usage: Usage,
+    /// The GC threshold up to which `expired` has been counted.
+    expired_to: Timestamp,
     since_ns: u64,
     requests: u64,
     remote: BTreeMap<NodeId, u64>,
@@ -67,6 +71,13 @@ impl Meter {
             true => self.samples.push(sample),
             false => self.samples[(draw >> 32) as usize % SAMPLES_MAX] = sample,
         }
+    }
+
+    /// Counts a new GC threshold, as if the history's bytes were spread evenly up to the newest write.
+    pub(crate) fn count_expiry(&mut self, history_bytes: u64, threshold: Timestamp, newest: Timestamp) {
+        let from = std::mem::replace(&mut self.expired_to, threshold);
+        let [passed, all] = [threshold.min(newest), newest].map(|to| u128::from(to.0.saturating_sub(from.0)));
+        self.usage.expired += (u128::from(history_bytes) * passed / all.max(1)) as u64;
     }
 
     fn roll(&mut self, now_ns: u64) {
@@ -188,7 +199,7 @@ impl Shard {
         let middle = cuts.min().map(|(_, key)| key.clone());
         let mut g = self.lock();
         if g.repl.ranges == ranges {
-            g.meter.usage.measured = Some(bytes);
+            (g.meter.usage.measured, g.meter.usage.expired) = (Some(bytes), 0);
             g.meter.usage.written = g.meter.usage.written.saturating_sub(written);
         }
         Ok((bytes, middle))
@@ -198,6 +209,17 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_threshold_counts_its_share_of_the_history() {
+        let mut meter = Meter::default();
+        for (history_bytes, threshold, expired) in
+            [(1_600, 10, 100), (1_500, 20, 200), (1_400, 900, 1_600), (7, 950, 1_600)]
+        {
+            meter.count_expiry(history_bytes, Timestamp(threshold), Timestamp(160));
+            assert_eq!((meter.usage.expired, meter.usage.written), (expired, 0));
+        }
+    }
 
     /// Two windows of 10,000 requests.
     fn after(request: impl Fn(u32) -> (u32, Option<u32>)) -> Usage {

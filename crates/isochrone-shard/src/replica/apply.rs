@@ -450,7 +450,7 @@ impl Shard {
                 Outcome::Record(if staged { Record::Staged } else { Record::Prepared(p) })
             }
             // R27, R31.
-            Command::Stage { piece, size, bytes } => {
+            Command::Stage { piece, size, bytes, .. } => {
                 let staged = Arc::new(PreparedPiece::with_body(piece, Body::new(size, 0)));
                 if let Some(found) = g.repl.recheck(&staged.piece, staged.key(), Timestamp::MAX) {
                     return Ok(found);
@@ -721,10 +721,12 @@ fn write_versions(
         batch.set_writer(piece.txn);
     }
     shard.index_changes(piece, c);
-    if let Some(load) = piece.load.as_ref().filter(|_| engine.version().has(version::LOADS))
-        && load.put(batch, engine, c).map_err(|e| e.to_string())?
-    {
-        return Ok(());
+    if let Some(load) = &piece.load {
+        // Its entry has been counted, but that is compressed.
+        shard.lock().meter.usage.written += load.plain_bytes().saturating_sub(load.bytes().len() as u64);
+        if load.put(batch, engine, c).map_err(|e| e.to_string())? {
+            return Ok(());
+        }
     }
     // T5, T8: the engine refuses a version at or below the newest one.
     match (value, &piece.writes[..]) {

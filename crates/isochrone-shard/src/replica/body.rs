@@ -116,6 +116,12 @@ fn has_key_in(body: &[u8], rows: usize, range: &KeyRange) -> Option<bool> {
     Some(low < rows && range.contains(key_of(body, rows, low)?))
 }
 
+/// Is this body of so many rows a load?
+pub(crate) fn is_load(body: &[u8], rows: usize) -> bool {
+    let values = || body.get(key_start(body, rows, rows)?..);
+    rows > 1 && values().and_then(varint::split).is_some_and(|(length, _)| length == u64::from(LOAD))
+}
+
 /// The writes of a body of several rows, ascending, and their load if they are one.
 pub(crate) fn decode(body: &Bytes, rows: usize) -> Result<(Vec<Change>, Option<Load>), DecodeError> {
     const DAMAGED: DecodeError = DecodeError::Invalid("key of a staged piece");
@@ -124,7 +130,12 @@ pub(crate) fn decode(body: &Bytes, rows: usize) -> Result<(Vec<Change>, Option<L
     let mut writes = Vec::with_capacity(rows);
     for row in 0..rows {
         let value = match values.u32()? {
-            LOAD if row == 0 => return take_load(&values.take(values.remaining())?),
+            LOAD if row == 0 => {
+                let (writes, load) = take_load(&values.take(values.remaining())?)?;
+                let are_listed =
+                    (0..rows).map(|row| key_of(body, rows, row)).eq(writes.iter().map(|w| Some(&w.key[..])));
+                return are_listed.then_some((writes, load)).ok_or(DAMAGED);
+            }
             length => length.checked_sub(1).map(|length| values.take(length as usize)).transpose()?,
         };
         writes.push(Change { key: key_of(body, rows, row).ok_or(DAMAGED)?.to_vec(), value });

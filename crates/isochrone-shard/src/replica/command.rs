@@ -35,7 +35,7 @@ pub const VERSION: u8 = 1;
 pub const VERSION_STAGED: u8 = 2;
 /// That of entries that carry follow-ups, drop a range, or belong to a sequence.
 pub const VERSION_PIGGYBACKED: u8 = 3;
-/// That of loads, and of splits, merges and boundaries that need shards with sets of ranges.
+/// That of loads and partial rows, and of splits, merges and boundaries that need shards with sets of ranges.
 pub const VERSION_SETS: u8 = 4;
 
 /// The cluster version that an entry needs.
@@ -324,6 +324,15 @@ impl LoggedPiece {
     }
 }
 
+impl LoggedPiece {
+    /// Is it a load, or has it partial rows?
+    pub(crate) fn needs_version_4(&self) -> bool {
+        let is_partial =
+            |w: &Change| w.value.as_ref().is_some_and(|value| isochrone_base::row::is_partial(&w.key, value));
+        self.load.is_some() || self.writes.iter().any(is_partial)
+    }
+}
+
 /// A load, and its writes.
 pub(crate) fn take_load(bytes: &[u8]) -> Result<(Vec<Change>, Option<Load>), DecodeError> {
     let mut writes = Vec::new();
@@ -373,6 +382,8 @@ pub enum Command {
         size: BodySize,
         /// The body, or its beginning.
         bytes: Bytes,
+        /// The body is a load, or has partial rows.
+        needs_version_4: bool,
     },
     /// R31: more of a body.
     Append {
@@ -596,10 +607,13 @@ impl Command {
     /// The lowest version of the encoding that has it.
     fn version(&self) -> u8 {
         match self {
+            Command::Stage { needs_version_4: true, .. } => VERSION_SETS,
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
             Command::Admin(admin) if admin.needs_range_sets() => VERSION_SETS,
             Command::Split { cut: Cut::Around(_), .. } => VERSION_SETS,
-            Command::Commit1 { piece: LoggedPiece { load: Some(_), .. }, .. } => VERSION_SETS,
+            Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.needs_version_4() => {
+                VERSION_SETS
+            }
             Command::Admin(_) | Command::Split { cut: Cut::At(_), .. } => VERSION_STAGED,
             Command::DropRange { .. } | Command::Sequenced(_) => VERSION_PIGGYBACKED,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.mode == Mode::Staged => {
@@ -713,7 +727,7 @@ impl Entry {
                 put_ts(&mut out, *p);
                 piece.encode(&mut out);
             }
-            Command::Stage { piece, size, bytes } => {
+            Command::Stage { piece, size, bytes, .. } => {
                 piece.encode(&mut out);
                 size.encode(&mut out);
                 put_bytes(&mut out, bytes);
@@ -807,6 +821,7 @@ impl Entry {
                 piece: LoggedPiece::decode(&mut r)?,
                 size: BodySize::decode(&mut r)?,
                 bytes: r.bytes()?,
+                needs_version_4: version == VERSION_SETS,
             },
             0x41 => Command::Append { id: take_id(&mut r)?, offset: r.u64()?, bytes: r.bytes()? },
             0x42 => Command::DropRange { range: KeyRange { start: r.key()?, end: r.key()? } },
@@ -936,7 +951,8 @@ mod tests {
             (piece(), any::<(u32, u64)>(), key()).prop_map(|(piece, (rows, bytes), body)| Command::Stage {
                 piece,
                 size: BodySize { rows, bytes },
-                bytes: body.into()
+                bytes: body.into(),
+                needs_version_4: rows.is_multiple_of(2),
             }),
             (id(), any::<u64>(), key()).prop_map(|(id, offset, body)| Command::Append {
                 id,

@@ -9,8 +9,8 @@
 
 use std::time::Duration;
 
-use isochrone_base::row::ColumnSet;
-use isochrone_base::{Bytes, Key, Timestamp, TxnId, Value, bank};
+use isochrone_base::row::{ColumnSet, is_partial};
+use isochrone_base::{Key, Timestamp, TxnId, Value, bank, version};
 
 use crate::api::{AnchorReply, Decision, Error, LockMode, Mode, Piece, Prepared, ReadAs, ShardClient, Write};
 use crate::locks::{LockManager, Owner};
@@ -39,7 +39,7 @@ impl LocalShards {
         &self,
         mut piece: Piece,
         mode: LockMode,
-        apply: impl FnOnce(Option<&[u8]>) -> Option<Option<Value>>,
+        apply: impl Fn(Option<&[u8]>) -> Option<Option<Value>>,
     ) -> Result<Prepared, Error> {
         let ([Write { key, .. }], [_], []) = (&piece.writes[..], &piece.pieces[..], &piece.validate[..])
         else {
@@ -49,30 +49,41 @@ impl LocalShards {
         // No other node is asked about these locks, which end with this call.
         let owner = Owner { txn, gateway: self.shards.node };
         let _guards = (LockGuard(self.locks(), txn, &key), LockGuard(&self.edit_queues, txn, &key));
-        let (row, seen) = match self.read_for_edit(owner, &key, mode).await {
-            Ok(read) => read,
+        let (value, seen) = match self.edited(owner, &key, mode, apply).await {
+            Ok(Some(edited)) => edited,
             Err(e @ (Error::NotLeader { .. } | Error::NotServed(_) | Error::Stopped(_))) => return Err(e),
-            Err(_) => return self.decline(&piece).await,
+            Ok(None) | Err(_) => return self.decline(&piece).await,
         };
-        let Some(value) = apply(row.as_deref()) else { return self.decline(&piece).await };
         (piece.mode, piece.candidate) = (Mode::AtMax, piece.candidate.max(seen));
         piece.writes = vec![Write { key: key.clone(), value, seen: Some(seen) }];
         self.commit1(piece).await
     }
 
-    /// The row under its lock, without its large columns, and the timestamp at which it was read.
-    async fn read_for_edit(
+    /// What `apply` makes of the row under its lock, and the timestamp at which that was read. It gets the large
+    /// columns only if it declines without them.
+    async fn edited(
         &self,
         owner: Owner,
         key: &Key,
         mode: LockMode,
-    ) -> Result<(Option<Bytes>, Timestamp), Error> {
+        apply: impl Fn(Option<&[u8]>) -> Option<Option<Value>>,
+    ) -> Result<Option<(Option<Value>, Timestamp)>, Error> {
         let clock = &self.shards.clock;
         self.edit_queues.lock(owner, key, LockMode::Update, QUEUE_WAIT_MAX, clock.latest()).await?;
         let ts = clock.now();
         self.lock_for(owner, key, mode, ts, Duration::ZERO).await?;
-        let who = ReadAs { columns: ColumnSet::NONE, ..ReadAs::exactly(owner.txn, ts) };
-        Ok((self.get(who, key).await?.map(|row| row.value), ts))
+        let may_omit = self.shards.engine.version().has(version::LARGE_COLUMNS);
+        let mut who = ReadAs::exactly(owner.txn, ts);
+        who.columns = if may_omit { ColumnSet::NONE } else { ColumnSet::ALL };
+        loop {
+            let row = self.get(who, key).await?.map(|row| row.value);
+            match apply(row.as_deref()) {
+                None if who.columns != ColumnSet::ALL && row.is_some_and(|row| is_partial(key, &row)) => {
+                    who.columns = ColumnSet::ALL;
+                }
+                edited => return Ok(edited.map(|value| (value, ts))),
+            }
+        }
     }
 
     /// S20. An earlier copy of the request may have committed.

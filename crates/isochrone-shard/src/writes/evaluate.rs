@@ -341,6 +341,8 @@ impl Shard {
                     piece: logged,
                     size: BodySize { rows: piece.writes.len() as u32, bytes: body.len() as u64 },
                     bytes: body::entry_at(&body, 0, &self.config),
+                    needs_version_4: body::is_load(&body, piece.writes.len())
+                        || piece.writes.iter().any(is_partial),
                 },
                 None => Command::Prepare { piece: logged, p: Timestamp::MAX },
             };

@@ -67,7 +67,7 @@ impl Queue {
 
 pub(crate) fn can_carry(piece: &LoggedPiece) -> bool {
     let bytes = piece.writes.iter().map(|w| w.key.len() + w.value.as_ref().map_or(0, |value| value.len()));
-    piece.load.is_none() && bytes.sum::<usize>() <= CARRIER_BYTES_MAX
+    bytes.sum::<usize>() <= CARRIER_BYTES_MAX && !piece.needs_version_4()
 }
 
 /// R35, for a noticed piece.

@@ -53,6 +53,11 @@ impl Load {
         self.0.bytes()
     }
 
+    /// Its size before compression.
+    pub fn plain_bytes(&self) -> u64 {
+        self.0.plain_bytes()
+    }
+
     /// Adds its versions at `ts`, if there is no other between its first and last key. Returns whether it has.
     ///
     /// # Errors

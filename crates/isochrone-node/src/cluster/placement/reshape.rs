@@ -190,7 +190,7 @@ impl Cluster {
         }
     }
 
-    /// Where a shard is to be split, and why. It is measured each time it may have grown by half.
+    /// Where a shard is to be split, and why. It is measured each time it may have grown or shrunk by half.
     async fn split_point(
         &self,
         shard: &Arc<Shard>,
@@ -214,9 +214,10 @@ impl Cluster {
             }
         }
         let max = self.bytes_max(policy, &state.ranges, state.is_grouped);
+        let changed = usage.written + usage.expired;
         let is_due = usage.measured.is_none_or(|bytes| match bytes > max {
-            true => usage.written > bytes / 2 || (may_split && !sizes.stuck.contains(&state.shard)),
-            false => usage.written > (bytes / 2).min(max - bytes).max(max / 16),
+            true => changed > bytes / 2 || (may_split && !sizes.stuck.contains(&state.shard)),
+            false => changed > (bytes / 2).min(max - bytes).max(max / 16),
         });
         if !is_due {
             return Ok(None);
