@@ -198,6 +198,11 @@ pub trait StateMachine: Send + Sync {
         Backpressure::None
     }
 
+    /// TH10: is this entry a bulk write, however well it is compressed?
+    fn is_bulk(&self, _payload: &[u8]) -> bool {
+        false
+    }
+
     /// TH10: may even the small entries of this shard be bulk writes just now?
     fn expands_entries(&self, _shard: ShardId) -> bool {
         false

@@ -77,7 +77,7 @@ impl Env {
 
 pub(crate) struct Waiting {
     pub(crate) term: Term,
-    /// Length of the entry.
+    /// What the entry counts as: its length, or more if it is a compressed bulk write.
     pub(crate) bytes: usize,
     pub(crate) reply: oneshot::Sender<Result<LogIndex, ProposeError>>,
 }
@@ -527,8 +527,11 @@ impl Replica {
     }
 
     /// Returns whether the group has something to do.
-    pub(crate) fn propose(&mut self, payload: Bytes, waiting: Waiting, env: &Env) -> bool {
-        if !pace::is_large(payload.len()) || !self.is_leader() {
+    pub(crate) fn propose(&mut self, payload: Bytes, mut waiting: Waiting, env: &Env) -> bool {
+        if env.shared.machine.is_bulk(&payload) {
+            waiting.bytes = waiting.bytes.max(crate::apply::SMALL_BYTES_MAX);
+        }
+        if !pace::is_large(waiting.bytes) || !self.is_leader() {
             return self.propose_now(payload, waiting);
         }
         if let Err(waiting) = self.pace.wait(payload, waiting, env.now) {

@@ -102,6 +102,10 @@ impl consensus::StateMachine for Machine {
         self.shards.backpressure(shard)
     }
 
+    fn is_bulk(&self, payload: &[u8]) -> bool {
+        isochrone_shard::is_bulk_entry(payload)
+    }
+
     fn expands_entries(&self, shard: ShardId) -> bool {
         self.shards.get(shard).is_some_and(|shard| shard.staged_pieces() > 0)
             && !bank::has("follower-resolves-in-one-job")

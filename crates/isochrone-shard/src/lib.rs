@@ -45,6 +45,7 @@ pub use lifecycle::usage::Usage;
 pub use reads::follower::{Closed, ClosedNews};
 pub use replica::apply::CLEAR_KEYS_MAX;
 pub use replica::body::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
+pub use replica::command::is_bulk_entry;
 pub use replica::outcome::{ApplyError, ApplyResult, OpenError, Outcome};
 pub use replica::snapshot::{ShardSnapshot, SnapshotError, SnapshotMeta, Staged, StagedReader};
 pub use service::{LocalShards, Routing};

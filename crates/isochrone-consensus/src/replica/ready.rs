@@ -152,7 +152,8 @@ impl Replica {
         let entries = ready.take_entries();
         self.raft.mut_store().append(&entries);
         self.backlog_bytes += entries.iter().map(|e| weight(e.data.len())).sum::<usize>();
-        if let Some(large) = entries.iter().rfind(|e| e.data.len() >= SMALL_BYTES_MAX) {
+        let is_large = |e: &&Entry| e.data.len() >= SMALL_BYTES_MAX || env.shared.machine.is_bulk(&e.data);
+        if let Some(large) = entries.iter().rfind(is_large) {
             self.last_large = large.index;
         }
         let new = self.not_kept(&entries, env);

@@ -22,7 +22,7 @@ use isochrone_base::{
     version,
 };
 use isochrone_kv::sequence::Append;
-use isochrone_storage::mvcc::Load;
+use isochrone_storage::mvcc::{Load, PART_BYTES};
 
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
 use crate::lifecycle::admin::Admin;
@@ -37,6 +37,16 @@ pub const VERSION_STAGED: u8 = 2;
 pub const VERSION_PIGGYBACKED: u8 = 3;
 /// That of loads and partial rows, and of splits, merges and boundaries that need shards with sets of ranges.
 pub const VERSION_SETS: u8 = 4;
+
+/// The kind of the entry that stages a piece.
+const STAGE: u8 = 0x40;
+/// That of a one-step commit whose load has at least [`PART_BYTES`] before compression.
+const LARGE_LOAD: u8 = 0x4f;
+
+/// Is this log entry a bulk write that may be compressed (TH10)?
+pub fn is_bulk_entry(payload: &[u8]) -> bool {
+    matches!(payload, [VERSION_SETS, STAGE | LARGE_LOAD, ..])
+}
 
 /// The cluster version that an entry needs.
 pub(crate) fn cluster_version(payload: &[u8]) -> u32 {
@@ -692,6 +702,11 @@ impl Entry {
         let mut out = Vec::with_capacity(128 + room);
         let c = &self.command;
         let kind = match c {
+            Command::Commit1 { piece: LoggedPiece { load: Some(load), .. }, .. }
+                if load.plain_bytes() >= PART_BYTES as u64 =>
+            {
+                LARGE_LOAD
+            }
             Command::Commit1 { .. } => 1,
             Command::Prepare { .. } => 2,
             Command::Refuse { .. } => 3,
@@ -712,7 +727,7 @@ impl Entry {
             Command::Release => 15,
             Command::Split { .. } => 16,
             Command::Fix { .. } => 17,
-            Command::Stage { .. } => 0x40,
+            Command::Stage { .. } => STAGE,
             Command::Append { .. } => 0x41,
             Command::DropRange { .. } => 0x42,
             Command::Sequenced(_) => SEQUENCED,
@@ -791,7 +806,7 @@ impl Entry {
         let kind = r.u8()?;
         let (term, seq, closed, read_limit) = (r.u64()?, r.u64()?, r.ts()?, r.ts()?);
         let command = match kind {
-            1 => Command::Commit1 { p: r.ts()?, piece: LoggedPiece::decode(&mut r)? },
+            1 | LARGE_LOAD => Command::Commit1 { p: r.ts()?, piece: LoggedPiece::decode(&mut r)? },
             2 => Command::Prepare { p: r.ts()?, piece: LoggedPiece::decode(&mut r)? },
             3 => Command::Refuse { id: take_id(&mut r)? },
             4 => Command::Decide { id: take_id(&mut r)?, decision: take_decision(&mut r)? },
@@ -817,7 +832,7 @@ impl Entry {
                 (_, _, 0) => return Err(DecodeError::Invalid("first index of a shard's log")),
                 (at, right, born_at) => Command::Split { cut: Cut::Boundary(at), right, born_at },
             },
-            0x40 => Command::Stage {
+            STAGE => Command::Stage {
                 piece: LoggedPiece::decode(&mut r)?,
                 size: BodySize::decode(&mut r)?,
                 bytes: r.bytes()?,
