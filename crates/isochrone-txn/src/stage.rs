@@ -141,7 +141,8 @@ async fn send(coordinator: Arc<Coordinator>, piece: Piece) -> Result<(usize, End
     let ask = || coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece));
     let mut answer = ask().await;
     for _ in 0..coordinator.config.staging.resends_max + bytes / BYTES_PER_WAIT {
-        if matches!(answer, Err(api::Error::Ambiguous(_))) {
+        let has_no_leader = matches!(answer, Err(api::Error::NotLeader { .. } | api::Error::NotServed(_)));
+        if matches!(answer, Err(api::Error::Ambiguous(_))) || has_no_leader && !moved(coordinator, &piece) {
             answer = ask().await;
         }
     }
