@@ -27,8 +27,10 @@ pub mod process;
 pub mod processor;
 pub mod random;
 pub mod tcp;
+mod trickle;
 
 pub use random::SplitMix64;
+pub use trickle::{Trickle, UNSYNCED_BYTES_MAX};
 
 /// An open file. All calls may come from several threads.
 pub trait DiskFile: Send + Sync {

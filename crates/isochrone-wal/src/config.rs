@@ -23,7 +23,7 @@ pub struct Config {
     /// makes one batch. Default 4 MiB.
     pub batch_bytes_max: usize,
     /// Zeros are written (and synced) this far ahead in a segment that was never used before, in bytes. Default
-    /// 8 MiB: opening an empty log stays fast, and an append rarely waits for it.
+    /// 1 MiB: an append rarely waits for it, and not for long.
     pub preallocate_bytes: u64,
     /// Most bytes of old live records moved to the head in one call of `maintain`. Default 256 KiB.
     pub rewrite_bytes_max: usize,
@@ -37,7 +37,7 @@ impl Config {
             segment_bytes: 64 << 20,
             segments_spare_max: 4,
             batch_bytes_max: 4 << 20,
-            preallocate_bytes: 8 << 20,
+            preallocate_bytes: isochrone_env::UNSYNCED_BYTES_MAX,
             rewrite_bytes_max: 256 << 10,
         }
     }

@@ -33,9 +33,9 @@ impl Builder {
         &mut self.bytes
     }
 
-    /// Hands the bytes so far to `write`, with their offset.
-    pub fn drain(&mut self, write: impl FnOnce(&[u8], u64) -> io::Result<()>) -> io::Result<()> {
-        write(&self.bytes, self.taken)?;
+    /// Hands the bytes so far to `write`.
+    pub fn drain(&mut self, write: impl FnOnce(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        write(&self.bytes)?;
         self.taken = self.position();
         self.bytes.clear();
         Ok(())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::{Bytes, bank};
-use isochrone_env::DiskFile;
+use isochrone_env::Trickle;
 use lsm_tree::table::block::BlockType;
 use lsm_tree::table::filter::standard_bloom;
 use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock, KeyedBlockHandle};
@@ -38,7 +38,7 @@ pub(crate) enum Kind {
 /// If it is dropped unfinished, its file is removed.
 pub(crate) struct Writer {
     file: File,
-    descriptor: Arc<dyn DiskFile>,
+    descriptor: Trickle,
     kind: Kind,
     builder: sections::Builder,
     /// Of the whole file.
@@ -71,7 +71,7 @@ impl Writer {
                 ..Default::default()
             },
             file,
-            descriptor,
+            descriptor: Trickle::new(descriptor),
             kind,
             builder,
             checksum: Xxh3Default::new(),
@@ -196,8 +196,7 @@ impl Writer {
 
     fn write_out(&mut self) -> Result<()> {
         self.checksum.update(&self.builder.bytes);
-        let write = |bytes: &[u8], offset| self.descriptor.write_all_at(bytes, offset);
-        self.builder.drain(write).map_err(Error::io("write a table"))
+        self.builder.drain(|bytes| self.descriptor.append(bytes)).map_err(Error::io("write a table"))
     }
 
     fn add_section(&mut self, name: &'static str, kind: BlockType, bytes: &[u8]) {
@@ -222,7 +221,7 @@ impl Writer {
         self.builder.finish();
         self.write_out()?;
         if !bank::has("table-not-synced") {
-            self.descriptor.sync_data().map_err(Error::io("sync a table"))?;
+            self.descriptor.sync().map_err(Error::io("sync a table"))?;
         }
         self.file.finish().map_err(Error::io("name a value file"))?;
         Table::open(self.file, self.checksum.digest128())

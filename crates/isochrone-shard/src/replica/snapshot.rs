@@ -41,7 +41,7 @@ use std::sync::Arc;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, KeyRange, LogIndex, Members, RangeSet, ShardId, Term, bank, version};
-use isochrone_env::{Disk, DiskFile, OpenMode};
+use isochrone_env::{Disk, DiskFile, OpenMode, Trickle};
 use isochrone_storage::mvcc::{self, Space};
 use isochrone_storage::{ScanIter, Snapshot};
 
@@ -270,8 +270,7 @@ pub(crate) fn decode_mark(bytes: Bytes) -> Result<RangeSet, DecodeError> {
 pub struct Staged {
     disk: Arc<dyn Disk>,
     part: PathBuf,
-    file: Arc<dyn DiskFile>,
-    at: u64,
+    file: Trickle,
     shard: ShardId,
     index: LogIndex,
     next: u64,
@@ -296,13 +295,12 @@ impl Staged {
             if disk.exists(&part)? {
                 disk.remove(&part)?;
             }
-            let file = disk.open(&part, OpenMode::CreateNew)?;
-            file.write_all_at(MAGIC, 0)?;
+            let mut file = Trickle::new(disk.open(&part, OpenMode::CreateNew)?);
+            file.append(MAGIC)?;
             Ok(file)
         };
         let file = open().map_err(|source| SnapshotError::Io { path: part.clone(), source })?;
-        let at = MAGIC.len() as u64;
-        Ok(Staged { disk, part, file, at, shard, index, next: 0, complete: false })
+        Ok(Staged { disk, part, file, shard, index, next: 0, complete: false })
     }
 
     fn io(&self, result: io::Result<()>) -> Result<(), SnapshotError> {
@@ -331,8 +329,8 @@ impl Staged {
         let mut out = Vec::with_capacity(chunk.len() + 4);
         out.extend_from_slice(&length.to_be_bytes());
         out.extend_from_slice(chunk);
-        self.io(self.file.write_all_at(&out, self.at))?;
-        self.at += out.len() as u64;
+        let appended = self.file.append(&out);
+        self.io(appended)?;
         self.next += 1;
         self.complete = found.last;
         Ok(())
@@ -342,7 +340,7 @@ impl Staged {
     ///
     /// # Errors
     /// `Damaged`: chunks are missing, or `meta` is of another snapshot. `Io`: the disk refused.
-    pub fn finish(self, meta: &SnapshotMeta) -> Result<PathBuf, SnapshotError> {
+    pub fn finish(mut self, meta: &SnapshotMeta) -> Result<PathBuf, SnapshotError> {
         if !self.complete {
             return damaged(format!("it ends after {} chunks", self.next));
         }
@@ -354,13 +352,14 @@ impl Staged {
         out.extend_from_slice(&(encoded.len() as u32).to_be_bytes());
         out.extend_from_slice(&encoded);
         let path = self.part.with_extension(COMPLETE);
-        let close = || {
-            self.file.write_all_at(&out, self.at)?;
-            self.file.sync_data()?;
+        let mut close = || {
+            self.file.append(&out)?;
+            self.file.sync()?;
             self.disk.rename(&self.part, &path)?;
             self.disk.sync_dir(path.parent().unwrap_or(Path::new(".")))
         };
-        self.io(close())?;
+        let closed = close();
+        self.io(closed)?;
         Ok(path)
     }
 
