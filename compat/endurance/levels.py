@@ -47,7 +47,7 @@ class Data:
         self.records: list[str] = []
 
     def insert(self, table: str, count: int) -> dict[int, str]:
-        digests = {}
+        digests: dict[int, str] = {}
         for _ in range(count // STATEMENT_ROWS):
             rows = {self.random.randrange(1 << 16): self.random.randbytes(ROW_BYTES) for _ in range(STATEMENT_ROWS)}
             values = ", ".join(f"({key}, '\\x{body.hex()}')" for key, body in rows.items())

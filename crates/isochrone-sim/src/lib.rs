@@ -55,6 +55,7 @@
 //!   SIM61  A value is above all that were returned before it was asked for (SQ2, SQ3), while clocks keep their bound.
 //!   SIM71  The catalog of every node shows all DDL that was acknowledged (CAT3), while clocks keep their bound.
 //!   SIM80  No snapshot shows two rows that an exclusion constraint forbids (XL1).
+//!   SIM81  A row has the large columns that its last writer has left (LC1, LC2).
 //!
 //! Under faults that last (`lasting`), the module `progress` adds SIM90 to SIM92.
 //!

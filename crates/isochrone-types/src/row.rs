@@ -485,7 +485,7 @@ mod tests {
         #[test]
         fn a_truncated_value_or_an_unknown_version_is_an_error(
             v in scalar_types().prop_flat_map(value),
-            version in WHOLE + 1..,
+            version in PARTIAL + 1..,
         ) {
             let refused = |bytes: &[u8]| {
                 decode_row_all(bytes).is_err() && decode_row(bytes, &[(3, 0)], &mut [Datum::Null]).is_err()

@@ -130,6 +130,10 @@ async fn abandon(frontend: Arc<Frontend>, database: Arc<str>, online: OnlineInde
     ddl_step(&mut frontend.connect("root", &database).await?, Job::AbandonIndex(&online))
         .await
         .inspect_err(|error| tracing::debug!(%error, "an index that nobody builds was not removed yet"))?;
-    tracing::info!(table = online.table_oid, index = online.index_id, "removed an index that nobody builds");
+    tracing::info!(
+        table = online.table_oid,
+        index = online.index_id,
+        "nobody builds this index any more; it is removed unless it was finished"
+    );
     Ok(())
 }
