@@ -103,7 +103,7 @@ impl consensus::StateMachine for Machine {
     }
 
     fn is_bulk(&self, payload: &[u8]) -> bool {
-        isochrone_shard::is_bulk_entry(payload)
+        isochrone_shard::is_bulk_entry(payload) && !bank::has("compressed-load-is-not-paced")
     }
 
     fn expands_entries(&self, shard: ShardId) -> bool {

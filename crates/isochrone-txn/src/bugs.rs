@@ -2,6 +2,7 @@
 
 isochrone_base::bugs! {
     "gone-is-abort" [T3 SIM3 T1] "an anchor that has forgotten is reported as ABORT";
+    "held-back-load-gives-up" [TH10] "a batch of a bulk write fails when its leader holds it back";
     "silence-is-abort" [T3 SIM3] "an anchor that does not answer is reported as ABORT";
     "no-record-is-abort" [T1 T2 SIM2 SIM7]
         "recovery takes an anchor without a record for aborted, before the floor";

@@ -145,6 +145,8 @@ async fn write_batch(
 ) -> Result<(), Error> {
     let (coordinator, mut left, mut attempt, mut resends) = (&coordinator, vec![rows], 0, 0);
     let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
+    let resends_max =
+        if bank::has("held-back-load-gives-up") { 0 } else { coordinator.config.staging.resends_max };
     while let Some(rows) = left.pop() {
         let request = Request::bulk(coordinator.new_txn_id(), rows.iter().cloned(), backfill);
         match commit_request(coordinator.clone(), request).await {
@@ -154,9 +156,7 @@ async fn write_batch(
                 left.extend(batches(coordinator, rows));
             }
             // Its leader may hold it back for longer than a commit waits (TH10).
-            Err(Error::Unavailable(_))
-                if resends < coordinator.config.staging.resends_max && is_in_time() =>
-            {
+            Err(Error::Unavailable(_)) if resends < resends_max && is_in_time() => {
                 resends += 1;
                 left.extend(batches(coordinator, rows));
             }

@@ -243,6 +243,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("removal-overtakes-a-job", jobs::removal_beside_a_held_job),
     ("backlog-has-no-bound", jobs::writes_past_a_held_follower),
     ("bulk-ignores-compaction", jobs::bulk_writes_beside_a_slow_compaction),
+    ("compressed-load-is-not-paced", jobs::load_beside_a_slow_compaction),
+    ("held-back-load-gives-up", jobs::load_beside_a_slow_compaction),
     ("delay-has-no-end", jobs::large_commits_beside_a_long_merge),
     ("resolution-ignores-compaction", jobs::resolution_beside_a_long_merge),
     ("follower-resolves-in-one-job", jobs::resolution_at_a_follower_that_is_behind),

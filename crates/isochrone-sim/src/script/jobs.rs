@@ -189,6 +189,26 @@ pub fn bulk_writes_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
     stage.same_replicas()
 }
 
+/// The same for a batch of a new table's rows, which commits by itself and shrinks to a few kilobytes.
+pub fn load_beside_a_slow_compaction(seed: u64) -> Result<(), String> {
+    let (mut stage, _) = open(seed, Tuning::USUAL)?;
+    stage.set_backpressure(Backpressure::Stop);
+    let row = |n: u16| ([&account_key(ACCOUNTS[0])[..], &n.to_be_bytes()].concat(), vec![1; 1 << 10].into());
+    let rows = Vec::from_iter((0..200).map(row));
+    let load = stage.spawn(LEADER, |node| async move { node.store.bulk_write(rows).await.is_ok() });
+    stage.wait(20 * SECOND)?;
+    if load.is_done() {
+        return Err("TH10: a load does not wait while compaction is behind".into());
+    }
+    stage.set_backpressure(Backpressure::None);
+    stage.until(10 * SECOND, "the load ends", |_| load.is_done())?;
+    if load.take() != Some(true) {
+        return Err("TH10: a load has failed after it waited for compaction".into());
+    }
+    stage.wait(SECOND)?;
+    stage.same_replicas()
+}
+
 /// A merge does not end. Commits that are too small to be staged cannot wait for it, so they are only slowed
 /// down: by their leader, and then by followers whose backlog is full.
 pub fn large_commits_beside_a_long_merge(seed: u64) -> Result<(), String> {
