@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+/// A log entry is a bulk write if it has so many bytes before compression.
+pub const BULK_ENTRY_BYTES_MIN: usize = 64 << 10;
 /// The longest delay of a bulk write. It is well below the time in which a commit expects its answer.
 pub const DELAY_MAX: Duration = Duration::from_secs(2);
 

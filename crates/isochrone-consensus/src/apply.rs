@@ -34,7 +34,7 @@ use crate::{ApplyError, CommittedEntry, NewGroup, SnapshotSource, StateMachine, 
 /// Bytes of entries in the jobs of one store, beside those of the job that passes the bound.
 pub(crate) const JOBS_BYTES_MAX: usize = 8 << 20;
 /// Entries of fewer bytes are not worth a thread switch of their own.
-pub(crate) const SMALL_BYTES_MAX: usize = 64 << 10;
+pub(crate) const SMALL_BYTES_MAX: usize = isochrone_base::backpressure::BULK_ENTRY_BYTES_MIN;
 /// Small entries count as bulk writes when so many bytes of them wait together (TH10).
 pub(crate) const BULK_BYTES_MIN: usize = 1 << 20;
 /// What an entry takes beside its payload, about.

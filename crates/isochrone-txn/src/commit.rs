@@ -41,6 +41,7 @@ use std::task::{Context, Poll};
 
 use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
+use isochrone_base::backpressure::BULK_ENTRY_BYTES_MIN;
 use isochrone_base::limits::LOG_ENTRY_BYTES_MAX;
 use isochrone_base::{Key, Timestamp, TxnId, Value, bank, version};
 use isochrone_kv::{Backfill, ClockWaits, Committed, Conflict, Error, Isolation};
@@ -62,6 +63,8 @@ use crate::heartbeat::Heartbeat;
 /// Bytes of keys and values after which a piece is closed and the next one begins. A single larger write
 /// still is one piece: it fits an entry.
 pub const PIECE_BYTES_MAX: usize = LOG_ENTRY_BYTES_MAX / 2;
+/// What a log entry or a load takes for a row beside its key and value, about.
+const ROW_OVERHEAD_BYTES: usize = 32;
 /// Why an attempt ends whose piece lies in two shards.
 const OUT_OF_RANGE: &str = "the piece is not wholly in one shard any more";
 /// Attempts that follow one that was pushed (CM6). Each was pushed by a read of what it writes, between its
@@ -383,6 +386,9 @@ async fn attempt(
         if let ([piece], false) = (&mut pieces[..], prepares) {
             postpone_deadline(coordinator, std::slice::from_mut(piece), began_ns);
             piece.mode = request.special.unwrap_or(piece.mode);
+            let waits =
+                coordinator.config.answer_wait_max.as_micros() as u64 * resends(coordinator, piece) as u64;
+            piece.deadline = piece.deadline.plus_micros(waits);
             return commit_one(coordinator.clone(), piece, locks).await;
         }
         let permit = coordinator.unfinished.clone().acquire_owned().await;
@@ -478,13 +484,23 @@ impl GiveUp {
     }
 }
 
+/// How often a one-step commit without an answer is sent again. A large one may be waiting for compaction (TH10).
+fn resends(coordinator: &Coordinator, piece: &Piece) -> usize {
+    let bytes =
+        |write: &Write| ROW_OVERHEAD_BYTES + write.key.len() + write.value.as_ref().map_or(0, Value::len);
+    let is_bulk = piece.writes.iter().map(bytes).sum::<usize>() >= BULK_ENTRY_BYTES_MIN;
+    if is_bulk && !bank::has("held-back-load-gives-up") { coordinator.config.staging.resends_max } else { 0 }
+}
+
 async fn commit_one(
     coordinator: Arc<Coordinator>,
     piece: &Piece,
     locks: &mut Locks,
 ) -> Result<Timestamp, Failed> {
     let client = &coordinator.client;
-    let answer = coordinator.answer(|| client.commit1(piece.clone()), || moved(&coordinator, piece)).await;
+    let send = || client.commit1(piece.clone());
+    let answer =
+        coordinator.patient_answer(resends(&coordinator, piece), send, || moved(&coordinator, piece)).await;
     let give_up = match answer {
         Ok(Prepared::Committed(c)) => {
             coordinator.clock.update_written(c); // CM5

@@ -375,6 +375,27 @@ impl Coordinator {
         }
     }
 
+    /// As [`Coordinator::answer`] for a bulk write, which its leader may hold back (TH10). Without an answer or a leader,
+    /// it is sent again so many times. A copy finds the record of the first (R3).
+    pub(crate) async fn patient_answer<T, Fut>(
+        &self,
+        mut resends: usize,
+        mut send: impl FnMut() -> Fut,
+        moved: impl Fn() -> bool,
+    ) -> Result<T, api::Error>
+    where
+        Fut: Future<Output = Result<T, api::Error>>,
+    {
+        loop {
+            match self.answer(&mut send, &moved).await {
+                Err(api::Error::Ambiguous(_)) if resends > 0 => {}
+                Err(api::Error::NotLeader { .. } | api::Error::NotServed(_)) if resends > 0 && !moved() => {}
+                answer => return answer,
+            }
+            resends -= 1;
+        }
+    }
+
     /// R10 on any number of shards at once: all answers are heard. `Err(Conflict)`: something changed.
     pub(crate) async fn validate(
         &self,

@@ -138,14 +138,10 @@ async fn send(coordinator: Arc<Coordinator>, piece: Piece) -> Result<(usize, End
     let client = &coordinator.client;
     let bytes = piece.writes.iter().map(weight).sum();
     let room = coordinator.room_to_stage(bytes).await;
-    let ask = || coordinator.answer(|| client.prepare(piece.clone()), || moved(coordinator, &piece));
-    let mut answer = ask().await;
-    for _ in 0..coordinator.config.staging.resends_max + bytes / BYTES_PER_WAIT {
-        let has_no_leader = matches!(answer, Err(api::Error::NotLeader { .. } | api::Error::NotServed(_)));
-        if matches!(answer, Err(api::Error::Ambiguous(_))) || has_no_leader && !moved(coordinator, &piece) {
-            answer = ask().await;
-        }
-    }
+    let resends = coordinator.config.staging.resends_max + bytes / BYTES_PER_WAIT;
+    let answer = coordinator
+        .patient_answer(resends, || client.prepare(piece.clone()), || moved(coordinator, &piece))
+        .await;
     drop(room);
     match answer {
         Ok(Prepared::Staged) => return Ok((at, End::Staged)),

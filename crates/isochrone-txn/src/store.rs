@@ -143,21 +143,14 @@ async fn write_batch(
     rows: Vec<(Key, Value)>,
     backfill: Option<Backfill>,
 ) -> Result<(), Error> {
-    let (coordinator, mut left, mut attempt, mut resends) = (&coordinator, vec![rows], 0, 0);
+    let (coordinator, mut left, mut attempt) = (&coordinator, vec![rows], 0);
     let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
-    let resends_max =
-        if bank::has("held-back-load-gives-up") { 0 } else { coordinator.config.staging.resends_max };
     while let Some(rows) = left.pop() {
         let request = Request::bulk(coordinator.new_txn_id(), rows.iter().cloned(), backfill);
         match commit_request(coordinator.clone(), request).await {
             Err(e) if e.retriable() && attempt + 1 < coordinator.config.own_attempts_max && is_in_time() => {
                 coordinator.backoff.wait(attempt).await;
                 attempt += 1;
-                left.extend(batches(coordinator, rows));
-            }
-            // Its leader may hold it back for longer than a commit waits (TH10).
-            Err(Error::Unavailable(_)) if resends < resends_max && is_in_time() => {
-                resends += 1;
                 left.extend(batches(coordinator, rows));
             }
             other => other.map(drop)?,

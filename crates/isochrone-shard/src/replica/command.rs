@@ -16,13 +16,14 @@
 //! `closed` and `read limit` ride on every command, so that a busy shard needs no entries of their own for them.
 //! What only evaluation needs (the validated spans, `seen`) is not logged.
 
+use isochrone_base::backpressure::BULK_ENTRY_BYTES_MIN;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::{
     Bytes, Key, KeyRange, LogIndex, NodeId, PieceNo, RangeSet, ShardId, Term, Timestamp, TxnId, Value, bank,
     version,
 };
 use isochrone_kv::sequence::Append;
-use isochrone_storage::mvcc::{Load, PART_BYTES};
+use isochrone_storage::mvcc::Load;
 
 use crate::api::{Decision, Mode, Piece, PieceId, PieceRef};
 use crate::lifecycle::admin::Admin;
@@ -40,7 +41,7 @@ pub const VERSION_SETS: u8 = 4;
 
 /// The kind of the entry that stages a piece.
 const STAGE: u8 = 0x40;
-/// That of a one-step commit whose load has at least [`PART_BYTES`] before compression.
+/// That of a one-step commit whose load has at least [`BULK_ENTRY_BYTES_MIN`] before compression.
 const LARGE_LOAD: u8 = 0x4f;
 
 /// Is this log entry a bulk write that may be compressed (TH10)?
@@ -703,7 +704,7 @@ impl Entry {
         let c = &self.command;
         let kind = match c {
             Command::Commit1 { piece: LoggedPiece { load: Some(load), .. }, .. }
-                if load.plain_bytes() >= PART_BYTES as u64 =>
+                if load.plain_bytes() >= BULK_ENTRY_BYTES_MIN as u64 =>
             {
                 LARGE_LOAD
             }
