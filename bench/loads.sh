@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# COPY and index builds on PostgreSQL and on Isochrone, step by step in turns. The first steps are those of a dump's restore.
+# COPY, index builds and a DELETE on PostgreSQL and on Isochrone, step by step in turns. The first steps are those of a dump's restore.
 # The secondary keys are scattered. At the end Isochrone's indexes must agree with their tables.
 #
 #   cargo build --release && bench/loads.sh      one node, 2 million rows
@@ -17,7 +17,7 @@ step() { # title, commands of psql
   for server in pg "$GATEWAY"; do
     use "$server"; began=$EPOCHREALTIME
     psql -qX -v ON_ERROR_STOP=1 "${@/#/--command=}" >/dev/null
-    awk "BEGIN { printf \" %.1f |\", $EPOCHREALTIME - $began }"
+    awk "BEGIN { printf \" %.2f |\", $EPOCHREALTIME - $began }"
   done
   echo; settle
 }
@@ -31,5 +31,10 @@ step "CREATE INDEX" "CREATE INDEX ON a (g)"
 step "CREATE UNIQUE INDEX" "CREATE UNIQUE INDEX ON a (u)"
 step "COPY with two keys, and a scan" "CREATE TABLE b $keys" '\copy b FROM rows' "SELECT count(*) FROM b"
 step "COPY with two keys, in the transaction that makes the table" BEGIN "CREATE TABLE c $keys" '\copy c FROM rows' COMMIT
-[ "$(sql 'SELECT count(*) FROM isochrone.index_faults')" = 0 ] || fail "an index does not agree with its table"
 for table in a b c; do [ "$(sql "SELECT count(*) FROM $table")" = "$ROWS" ] || fail "$table lacks rows"; done
+step "pgbench -i" "\\! pgbench -i -q -s $(((ROWS + 99999) / 100000)) 2>/dev/null"
+step "A scan of a table with two keys" "SELECT count(pad) FROM b"
+step "DELETE of every second row" "DELETE FROM b WHERE g % 2 = 0"
+step "The scan after it" "SELECT count(pad) FROM b"
+[ "$(sql 'SELECT count(*) FROM pgbench_accounts')" -ge "$ROWS" ] || fail "pgbench has failed"
+[ "$(sql 'SELECT count(*) FROM isochrone.index_faults')" = 0 ] || fail "an index does not agree with its table"
