@@ -90,7 +90,7 @@ impl Batch {
     /// Sets all keys of some blocks. Each value begins with the stamp, most significant byte first. On disk that
     /// needs format [`isochrone_base::version::LOADS`].
     pub fn put_blocks(&mut self, blocks: Blocks, stamp: u64) {
-        let load = Load { blocks, stamp, seqno: 0 };
+        let load = Load { blocks, stamp, seqno: 0, cache: None };
         if self.touches(&load.range) {
             return self.put_run(load.to_run());
         }

@@ -11,6 +11,7 @@ use lsm_tree::table::block::BlockType;
 use lsm_tree::table::{Block, DataBlock};
 use lsm_tree::{InternalValue, SeqNo, ValueType};
 
+use super::files::LoadCache;
 use super::index::Keys;
 use super::properties::RESTART_ROWS;
 use super::writer::IN_MEMORY;
@@ -148,6 +149,8 @@ pub(crate) struct Load {
     pub blocks: Blocks,
     pub stamp: u64,
     pub seqno: u64,
+    /// `None` while it is in a batch.
+    pub cache: Option<LoadCache>,
 }
 
 impl std::ops::Deref for Load {
@@ -175,13 +178,24 @@ impl Load {
     }
 
     fn block(&self, at: usize) -> DataBlock {
-        let block = take_block(&mut &self.bytes[self.starts[at]..]).expect("it has been checked");
-        DataBlock::new(stamped(block, self.stamp))
+        let read = || {
+            let block = take_block(&mut &self.bytes[self.starts[at]..]).expect("it has been checked");
+            stamped(block, self.stamp)
+        };
+        DataBlock::new(self.cache.as_ref().map_or_else(read, |cache| cache.block_or(at, read)))
     }
 
     pub fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let block = self.range.contains(key).then(|| self.block(self.last_keys.below(key)))?;
-        block.point_read(key, SeqNo::MAX).map(|row| row.value.into())
+        let hash = self.range.contains(key).then(|| hash(key))?;
+        if let Some(value) = self.cache.as_ref().and_then(|cache| cache.files.rows.get(cache.id, key, hash)) {
+            return Some(value);
+        }
+        let row = self.block(self.last_keys.below(key)).point_read(key, SeqNo::MAX)?;
+        let value = Bytes::from(row.value);
+        if let Some(cache) = &self.cache {
+            cache.files.rows.insert(cache.id, row.key.user_key.into(), hash, value.clone());
+        }
+        Some(value)
     }
 
     /// About the bytes that it has in a range that is not empty, before compression.

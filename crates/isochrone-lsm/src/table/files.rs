@@ -28,6 +28,8 @@ use crate::{Config, Error, Layout, Parts};
 
 /// The id of a value file is this plus its number.
 pub(crate) const FIRST_VALUE_FILE: u64 = 1 << 63;
+/// In the cache, the id of a load that is not in a file yet is this plus its number. No table has such an id.
+const FIRST_LOAD: u64 = FIRST_VALUE_FILE / 2;
 /// The extension of a value file until it is complete and synced.
 const UNFINISHED: &str = "new";
 /// A shard of the cache has at least so many bytes, so that it takes the largest filter.
@@ -92,6 +94,7 @@ pub(crate) struct Files {
     descriptors: Cache<u64, Arc<dyn DiskFile>, quick_cache::UnitWeighter, FxBuildHasher>,
     /// For tables, and for value files.
     next_ids: [AtomicU64; 2],
+    next_load: AtomicU64,
     obsolete: Mutex<Vec<u64>>,
 }
 
@@ -122,6 +125,7 @@ impl Files {
             cache: cache(shards, blocks.clamp(1, 10_000), config.cache_bytes, Weights),
             descriptors: cache(1, open, open, quick_cache::UnitWeighter),
             next_ids: [0, FIRST_VALUE_FILE].map(AtomicU64::new),
+            next_load: FIRST_LOAD.into(),
             obsolete: Mutex::default(),
             config,
         })
@@ -162,7 +166,7 @@ impl Files {
             let first = next.load(Relaxed) & FIRST_VALUE_FILE;
             for path in if self.disk.exists(folder)? { self.disk.list(folder)? } else { Vec::new() } {
                 let number = path.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok());
-                if let Some(number) = number.filter(|number| *number < FIRST_VALUE_FILE / 2) {
+                if let Some(number) = number.filter(|number| *number < FIRST_LOAD) {
                     next.fetch_max(first + number + 1, Relaxed);
                     ids.push(first + number);
                 } else if path.extension() == Some(UNFINISHED.as_ref()) {
@@ -189,6 +193,11 @@ impl Files {
         Ok((file, self.disk.open(&path, OpenMode::CreateNew)?))
     }
 
+    /// A place in the cache for the blocks of one load.
+    pub fn cache_for_load(self: &Arc<Files>) -> LoadCache {
+        LoadCache { id: self.next_load.fetch_add(1, Relaxed), files: self.clone() }
+    }
+
     pub fn has_obsolete(&self) -> bool {
         !lock(&self.obsolete).is_empty()
     }
@@ -203,6 +212,31 @@ impl Files {
             self.disk.remove(&path).or_else(|_| self.disk.remove(&path.with_extension(UNFINISHED)));
         lock(&self.obsolete).retain(|other| *other != id);
         true
+    }
+}
+
+/// Keeps what has been read of a load, in the same way as for a table.
+#[derive(Clone)]
+pub(crate) struct LoadCache {
+    pub(super) id: u64,
+    pub(super) files: Arc<Files>,
+}
+
+impl LoadCache {
+    pub(super) fn block_or(&self, number: usize, read: impl FnOnce() -> Block) -> Block {
+        let (cache, key) = (&self.files.cache, (self.id, number as u64));
+        if let Some(Cached::Block(block)) = cache.get(&key) {
+            return block;
+        }
+        let block = read();
+        cache.insert(key, Cached::Block(block.clone()));
+        block
+    }
+}
+
+impl std::fmt::Debug for LoadCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "load {}", self.id - FIRST_LOAD)
     }
 }
 

@@ -191,7 +191,7 @@ impl Tree {
                 && !(self.files.layout.separable_keys)().overlaps(range)
         };
         for load in batch.take_loads(may_stay) {
-            view.memtables[0].insert_load(Load { seqno, ..load });
+            view.memtables[0].insert_load(Load { seqno, cache: Some(self.files.cache_for_load()), ..load });
         }
         gate.active_bytes = view.memtables[0].insert(batch, seqno);
         gate.written += 1;
