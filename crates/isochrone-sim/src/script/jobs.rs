@@ -218,7 +218,8 @@ pub fn large_commits_beside_a_long_merge(seed: u64) -> Result<(), String> {
         stage.world.machines[&LEADER].set_backpressure(at_leader);
         for _ in 0..4 {
             let commit = stage.spawn(LEADER, |node| write_bulk(node, 200));
-            stage.until(20 * SECOND, "a large commit ends", |_| commit.is_done())?;
+            let ended = stage.until(20 * SECOND, "a large commit ends", |_| commit.is_done());
+            ended.map_err(|why| format!("TH10: {why}"))?;
             if commit.take() != Some(true) {
                 return Err("TH10: a large commit has failed although the engine has room".into());
             }
