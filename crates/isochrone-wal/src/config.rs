@@ -22,7 +22,7 @@ pub struct Config {
     /// Most bytes of records in one batch on disk; more are cut into several, at record boundaries. One write call
     /// makes one batch. Default 4 MiB.
     pub batch_bytes_max: usize,
-    /// Zeros are written (and synced) this far ahead in a segment that was never used before, in bytes. Default
+    /// Zeros are written (and synced) up to this far ahead in a segment that was never used before, in bytes. Default
     /// 1 MiB: an append rarely waits for it, and not for long.
     pub preallocate_bytes: u64,
     /// Most bytes of old live records moved to the head in one call of `maintain`. Default 256 KiB.

@@ -21,6 +21,10 @@ use crate::reader::{LogReader, Shared};
 use crate::recover::{self, Tail};
 use crate::{Config, Error};
 
+/// For a batch of this size, writing zeros first costs more than the change of metadata that they spare.
+const LARGE_BATCH_BYTES: usize = 64 << 10;
+const ZEROS_STEP_MIN: u64 = 16 << 10;
+
 /// What opening found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveryReport {
@@ -90,6 +94,8 @@ pub struct Log {
     /// Written, not yet synced, in order.
     pub(crate) pending: Vec<Applied>,
     unsynced: bool,
+    /// How many zeros were last written ahead.
+    zeros_step: u64,
     bounds: FxHashMap<ShardId, Bounds>,
     /// Scratch: the bounds that the batches at hand change.
     touched: FxHashMap<ShardId, Option<Bounds>>,
@@ -193,6 +199,7 @@ impl Log {
             oldest_durable: found.oldest,
             pending: Vec::new(),
             unsynced: false,
+            zeros_step: 0,
             bounds,
             touched: FxHashMap::default(),
             spares: Vec::new(),
@@ -419,7 +426,7 @@ impl Log {
         // Zeros behind the batch: the place where the next one would begin is blank (W5).
         let blank = (end + BATCH_HEADER_BYTES as u64).min(self.active.bytes);
         buf.resize((blank - offset) as usize, 0);
-        self.preallocate(blank)?;
+        self.preallocate(blank, buf.len())?;
         let a = &mut self.active;
         a.file.write_all_at(&buf, offset).map_err(|e| Error::io("write", &a.path, e))?;
         a.offset = end;
@@ -440,12 +447,18 @@ impl Log {
 
     /// Writes zeros a step ahead of `end`, if that lies where the file has not been written before. What is written up to
     /// `end` needs none, and the sync of the batch makes both durable.
-    fn preallocate(&mut self, end: u64) -> Result<(), Error> {
+    ///
+    /// The step pays only for small batches. So a large one takes it back, and it doubles from there.
+    fn preallocate(&mut self, end: u64, batch_bytes: usize) -> Result<(), Error> {
         let a = &mut self.active;
+        if batch_bytes >= LARGE_BATCH_BYTES {
+            (a.zeroed, self.zeros_step) = (a.zeroed.max(end), 0);
+        }
         if end <= a.zeroed {
             return Ok(());
         }
-        let target = (end + self.config.preallocate_bytes).min(a.bytes);
+        self.zeros_step = (2 * self.zeros_step).max(ZEROS_STEP_MIN).min(self.config.preallocate_bytes);
+        let target = (end + self.zeros_step).min(a.bytes);
         a.file.write_zeros(end, target).map_err(|e| Error::io("preallocate", &a.path, e))?;
         a.zeroed = target;
         Ok(())
