@@ -4,7 +4,7 @@
     cargo build --release && sudo bench/slow_disk.py
 
 Each node has a file system of its own on a loop device, whose writes a cgroup throttles. One client updates a row of
-another table, and one splits that table. Any error ends the run. Rows do not compress. Needs e2fsprogs.
+another table by its key, and one splits that table. Any error ends the run. Rows do not compress. Needs e2fsprogs.
 """
 
 import argparse
@@ -68,7 +68,7 @@ def repeat(system: System, statements: Iterator[str], pause: float, ended: threa
 def measure(system: System, name: str, load: Callable[[], object], splits: Iterator[str]) -> None:
     ended, began = threading.Event(), time.monotonic()
     with ThreadPoolExecutor() as pool:
-        commits = pool.submit(repeat, system, itertools.repeat("UPDATE small SET n = n + 1"), 0.2, ended)
+        commits = pool.submit(repeat, system, itertools.repeat("UPDATE small SET n = n + 1 WHERE id = 0"), 0.2, ended)
         splitting = pool.submit(repeat, system, splits, 8, ended)
         try:
             load()

@@ -20,10 +20,11 @@ pub struct Staging {
     pub piece_bytes: usize,
     /// Rows in one piece. Default 1,024.
     pub piece_rows: usize,
-    /// Pieces under way at once. Default 8.
+    /// Pieces of one large write that are under way at once, at most. Default 8.
     pub parallel: usize,
-    /// How often a staged piece or a large one-step commit without an answer is sent again, or one that finds no leader. A leader holds it back while
-    /// compaction is behind (TH10). Default 9, which makes a minute with the default `answer_wait_max`.
+    /// How often a staged piece or a large one-step commit without an answer is sent again, or one that finds no
+    /// leader. A leader holds it back while compaction is behind (TH10). Default 9, which makes a minute with the
+    /// default `answer_wait_max`.
     pub resends_max: usize,
     /// Bytes of memory above which the write buffer goes to a temporary file. Default 16 MiB; at most an
     /// eighth of a transaction's share.

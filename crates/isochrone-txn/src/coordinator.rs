@@ -22,6 +22,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::config::Config;
+use crate::congestion::CongestionWindow;
 use crate::contention::{HotIndexes, HotRows};
 use crate::gate::{self, WriteGate, Writing};
 use crate::metrics::Metrics;
@@ -75,6 +76,7 @@ pub struct Coordinator {
     pub(crate) unfinished: Arc<Semaphore>,
     pub(crate) follow_ups: crate::commit::FollowUps,
     staging: Staging,
+    pub(crate) window: CongestionWindow,
     gate: OnceLock<Arc<dyn WriteGate>>,
     pub(crate) sampler: OnceLock<Arc<dyn AppendSampler>>,
     broken: OnceLock<(&'static str, String)>,
@@ -107,6 +109,7 @@ impl Coordinator {
             runtime: Handle::current(),
             unfinished: Arc::new(Semaphore::new(config.unfinished_max)),
             staging: Staging::new(config.memory.limit() / STAGED_PART),
+            window: CongestionWindow::new(config.staging.parallel),
             follow_ups: Default::default(),
             gate: OnceLock::new(),
             sampler: OnceLock::new(),

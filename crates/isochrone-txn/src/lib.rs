@@ -7,6 +7,7 @@
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
 //!     comparison  validation by column, of rows that have changed
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
+//!     congestion  how many pieces a large write has under way
 //!     heartbeat   keeps recovery away from a commit in progress
 //!     recovery    R18, for transactions whose coordinator is silent
 //!     coordinator what they share; requests to shards, repeated within bounds
@@ -22,6 +23,7 @@ mod changes;
 mod commit;
 mod comparison;
 pub mod config;
+mod congestion;
 mod contention;
 pub mod coordinator;
 pub mod gate;

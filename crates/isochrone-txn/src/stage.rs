@@ -38,7 +38,7 @@ use crate::spill::STEP_ENTRIES;
 
 /// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of
 /// bytes and of rows. Far more than a busy node needs; a slower transaction is refused.
-const TIME_PER_PIECE: Duration = Duration::from_millis(500);
+const TIME_PER_PIECE: Duration = Duration::from_secs(2);
 /// Pieces that get their timestamps at a time: all must have them before the schema lease ends.
 const FIXES_MAX: usize = 512;
 /// Shards that one commit notice names.
@@ -139,9 +139,9 @@ async fn send(coordinator: Arc<Coordinator>, piece: Piece) -> Result<(usize, End
     let bytes = piece.writes.iter().map(weight).sum();
     let room = coordinator.room_to_stage(bytes).await;
     let resends = coordinator.config.staging.resends_max + bytes / BYTES_PER_WAIT;
-    let answer = coordinator
-        .patient_answer(resends, || client.prepare(piece.clone()), || moved(coordinator, &piece))
-        .await;
+    let answer =
+        coordinator.patient_answer(resends, || client.prepare(piece.clone()), || moved(coordinator, &piece));
+    let answer = coordinator.window.timed(&coordinator.clock, answer).await;
     drop(room);
     match answer {
         Ok(Prepared::Staged) => return Ok((at, End::Staged)),
@@ -192,7 +192,7 @@ pub(crate) async fn stage(
     let mut under_way = FuturesUnordered::new();
     loop {
         // The anchor goes alone: whoever meets another piece finds its record.
-        while under_way.is_empty() || anchored && !alone && under_way.len() < staging.parallel {
+        while under_way.is_empty() || anchored && !alone && coordinator.window.has_room(under_way.len()) {
             let writes = rest.cut(coordinator).await?;
             let (Some(first), Some(last)) = (writes.first(), writes.last()) else { break };
             let no = numbers.next().expect("there are more numbers than rows");

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{StreamExt, iter};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value, bank};
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_kv::{
@@ -24,8 +24,6 @@ use crate::retry::{Retriable, retry};
 pub const BULK_BYTES_MAX: usize = 256 << 10;
 /// Rows in one batch of a bulk write.
 const BULK_ROWS_MAX: usize = 1_024;
-/// Batches of one bulk write under way at once.
-const BULK_PARALLEL: usize = 8;
 
 /// What a node can do beside transactions. Errors as in [`Error`].
 pub trait NodeServices: Send + Sync {
@@ -121,17 +119,18 @@ impl Store {
     }
 
     async fn write_all(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
-        let batches = batches(&self.coordinator, rows);
-        let write = |batch| async move {
-            self.coordinator.in_task(write_batch(self.coordinator.clone(), batch, backfill)).await
-        };
-        let mut answers =
-            iter(Vec::from_iter(batches.into_iter().map(write))).buffer_unordered(BULK_PARALLEL);
+        let coordinator = &self.coordinator;
+        let (mut left, mut under_way) = (batches(coordinator, rows).into_iter(), FuturesUnordered::new());
         let mut result = Ok(());
-        while let Some(answer) = answers.next().await {
+        loop {
+            while coordinator.window.has_room(under_way.len())
+                && let Some(batch) = left.next()
+            {
+                under_way.push(coordinator.in_task(write_batch(coordinator.clone(), batch, backfill)));
+            }
+            let Some(answer) = under_way.next().await else { return result };
             result = result.and(answer);
         }
-        result
     }
 }
 
@@ -147,7 +146,8 @@ async fn write_batch(
     let is_in_time = || backfill.is_none_or(|backfill| coordinator.clock.last() < backfill.max_ts);
     while let Some(rows) = left.pop() {
         let request = Request::bulk(coordinator.new_txn_id(), rows.iter().cloned(), backfill);
-        match commit_request(coordinator.clone(), request).await {
+        match coordinator.window.timed(&coordinator.clock, commit_request(coordinator.clone(), request)).await
+        {
             Err(e) if e.retriable() && attempt + 1 < coordinator.config.own_attempts_max && is_in_time() => {
                 coordinator.backoff.wait(attempt).await;
                 attempt += 1;
