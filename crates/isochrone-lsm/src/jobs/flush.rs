@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use isochrone_base::{KeyRange, bank};
+use isochrone_base::{Key, KeyRange, bank};
 
 use super::output::{Output, may_have};
 use crate::Result;
@@ -25,6 +25,8 @@ pub(crate) struct Flush {
     loads: Arc<Vec<Load>>,
     loads_written: usize,
     rows: Merge,
+    /// That of the last row.
+    family: Key,
     separates: bool,
     output: Output,
 }
@@ -38,6 +40,7 @@ impl Flush {
             loads: memtable.loads(),
             loads_written: 0,
             rows: memtable.scan(&KeyRange::all(), false, u64::MAX),
+            family: Key::new(),
             separates: separable_bytes >= files.config.memtable_bytes / SEPARATED_PART,
             output: Output::new(files, 0),
             memtable,
@@ -73,7 +76,8 @@ impl Flush {
             if self.output.begins_family(&row.key) {
                 let family = KeyRange::prefix((files.layout.family_of)(&row.key));
                 let is_large = self.memtable.approximate_bytes(&family) >= files.config.small_table_bytes();
-                if is_large {
+                let last = std::mem::replace(&mut self.family, family.start);
+                if is_large || self.is_apart(last) {
                     self.output.end_table()?;
                 }
                 // Such rows will probably move down as they are. Others are soon written again.
@@ -83,5 +87,14 @@ impl Flush {
             self.output.push_new(row, self.separates)?;
         }
         Ok(None)
+    }
+
+    /// Beside loads, a table spans neither one of them nor two first bytes. It would overlap the tables of the next
+    /// flush, which then could not move down.
+    fn is_apart(&self, last: Key) -> bool {
+        !self.loads.is_empty()
+            && !last.is_empty()
+            && (last[0] != self.family[0]
+                || !loads_in(&self.loads, &KeyRange::new(last, self.family.clone())).is_empty())
     }
 }

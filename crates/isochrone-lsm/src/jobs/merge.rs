@@ -64,7 +64,7 @@ impl Compaction {
             tombstones: RangeTombstones(tombstones.cloned().collect()),
             older: older_runs(version, &plan, &inputs),
             threshold_max: version.expiry.within(&plan.range).max().unwrap_or(0),
-            fences: plan.fences(version, &view.files.config).into_iter().rev().collect(),
+            fences: plan.fences(version, &view.files.config, &view.files.layout).into_iter().rev().collect(),
             garbage,
             output,
             plan,

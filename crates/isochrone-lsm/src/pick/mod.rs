@@ -21,9 +21,9 @@ use std::sync::Arc;
 use isochrone_base::{Key, KeyRange, bank};
 
 use self::levels::{LEVEL_0_RUNS, Targets};
-use crate::Config;
 use crate::table::{Table, covering, overlapping};
 use crate::version::{LAST_LEVEL, LEVELS, Version, bytes_of, stack};
+use crate::{Config, Layout};
 
 /// A merge is worth its garbage if that is this part of its input: on a busy tree, and on an idle one.
 const GARBAGE_PARTS: [u64; 2] = [2, 8];
@@ -86,8 +86,9 @@ impl Plan {
     }
 
     /// Ascending keys before which a merge must end its table. So no output overlaps a table that stays in its
-    /// level, or much more of the next level than is usual.
-    pub fn fences(&self, version: &Version, config: &Config) -> Vec<Key> {
+    /// level, a large one below that no input overlaps, or much more of the next level than is usual. And a large
+    /// family shares no table with the keys before it.
+    pub fn fences(&self, version: &Version, config: &Config, layout: &Layout) -> Vec<Key> {
         let within = |level: usize| {
             let run = version.levels.get(level).filter(|_| self.level > 0).map_or(&[][..], |run| run);
             &run[overlapping(run, &self.range)]
@@ -99,7 +100,18 @@ impl Plan {
             bytes = table.file_bytes + if is_far { 0 } else { bytes };
             is_far
         });
-        let mut fences = Vec::from_iter(staying.chain(far).map(|table| table.first_key().to_vec()));
+        let is_large = |table: &&Arc<Table>| table.properties.plain_bytes >= config.small_table_bytes();
+        let lower =
+            version.levels[self.level + 1..].iter().flat_map(|run| &run[overlapping(run, &self.range)]);
+        let untouched = lower.filter(is_large).filter(|table| {
+            let range = table.key_range();
+            !self.inputs.iter().any(|input| input.overlaps(&range))
+        });
+        let families = self.inputs.iter().filter(is_large).filter_map(|table| {
+            Some((layout.family_of)(table.first_key())).filter(|family| table.last_key().starts_with(family))
+        });
+        let tables = staying.chain(far).chain(untouched).map(|table| table.first_key());
+        let mut fences = Vec::from_iter(tables.chain(families).map(<[u8]>::to_vec));
         fences.sort_unstable();
         fences
     }

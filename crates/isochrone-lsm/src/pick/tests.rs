@@ -77,7 +77,7 @@ fn a_merge_leaves_the_tables_between_its_inputs_and_does_not_span_them() {
     scene.add(6, "ab", 20).add(6, "lm", 64).add(6, "wx", 1).add(0, "yz", 1);
     (0..4).for_each(|_| _ = scene.add(0, "ac", 1));
     assert_eq!(scene.pick(), Some((Action::Merge, vec![0, 2, 3, 4, 5, 6, 7], 6)));
-    assert_eq!(scene.running[0].fences(&scene.version(), &scene.files.config), [b"l"]);
+    assert_eq!(scene.running[0].fences(&scene.version(), &scene.files.config, &scene.files.layout), [b"l"]);
 }
 
 #[test]

@@ -154,12 +154,14 @@ fn loads_are_copied_once_and_keep_their_stamps() {
         batch.put_blocks(Blocks::decode(&Blocks::encode(run), |_, _| true).unwrap(), stamp);
         batch
     };
-    write(&tree, (0..ROWS / 100).map(load));
+    // Small writes on both sides of the loads do not keep them from moving down.
+    write(&tree, (0..ROWS / 100).flat_map(|stamp| [put(b'a', 0, 8), load(stamp), put(b'u', 0, 8)]));
     tree.flush().unwrap();
     assert!(tree.stats().compacted_bytes < tree.stats().disk_bytes / 10, "{:?}", tree.stats());
     drop(tree);
     let tree = Lsm::open(parts(disk), config()).unwrap();
-    let rows = Arc::new(tree.snapshot()).scan(&KeyRange::all(), false, Omit::Nothing).map(Result::unwrap);
+    let rows =
+        Arc::new(tree.snapshot()).scan(&KeyRange::prefix(b"d"), false, Omit::Nothing).map(Result::unwrap);
     assert!(rows.eq((0..ROWS).map(|n| (key(b'd', n).into(), value(n / 100, n).into()))));
 }
 
