@@ -17,6 +17,7 @@ isochrone_base::bugs! {
     "reclaimed-generation-stays-open" [ADL1] "a gateway that starts during a reclaim uses the old managers";
     "advisory-rows-not-adopted" [ADL1] "advisory locks are lost when an upgrade is finished";
     "advisory-table-not-repaired" [SIM90] "advisory locks wait for a lease after a rolling restart";
+    "cut-off-gateway-manages-locks" [SIM93] "a gateway that has just been cut off makes itself the manager of advisory locks";
     "slow-advisory-manager-stays" [SIM93] "a slow gateway goes on managing advisory locks";
     "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";
     "concurrent-index-queues" [SIM70] "writers queue behind CREATE INDEX CONCURRENTLY";

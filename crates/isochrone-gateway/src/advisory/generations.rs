@@ -87,6 +87,8 @@ pub(super) struct View {
     reported: Option<u64>,
     slow: Vec<NodeId>,
     next_review: Timestamp,
+    /// Since when it has looked for managers in vain.
+    seeks_since: Option<Timestamp>,
 }
 
 impl View {
@@ -134,6 +136,8 @@ impl NodeAdvisory {
             if let Some(known) = self.known(failed) {
                 return Ok(known);
             }
+            let now = self.store.now();
+            self.lock().view.seeks_since.get_or_insert(now);
             let (_, losses) = self.lease()?;
             let mut found = match self.stored().await? {
                 Some(stored) => stored,
@@ -146,6 +150,7 @@ impl NodeAdvisory {
             if state.losses != losses || !state.view.is_usable(&found, failed) {
                 return Err(unavailable("the managers of advisory locks are changing"));
             }
+            state.view.seeks_since = None;
             Ok(state.view.known.insert(Arc::new(found)).clone())
         })
     }
@@ -241,11 +246,15 @@ impl NodeAdvisory {
         }
     }
 
-    /// The gateways, beginning with this one: the quick ones, and the slow ones.
+    /// The gateways, beginning with this one: the quick ones, and the slow ones. This one counts as slow if its search
+    /// is late: it was probably cut off, and does not know yet whether its links flap.
     async fn candidates(&self) -> Result<(Vec<NodeId>, Vec<NodeId>), kv::Error> {
         let all = [self.store.node()].into_iter().chain(self.store.gateways().await?);
-        let view = &self.lock().view;
-        Ok(all.partition(|node| !view.slow.contains(node)))
+        let (now, view) = (self.store.now(), &self.lock().view);
+        let is_late =
+            view.seeks_since.is_some_and(|since| now > since.plus_micros(ANSWER_WAIT_MAX.as_micros() as u64))
+                && !bank::has("cut-off-gateway-manages-locks");
+        Ok(all.partition(|node| !(view.slow.contains(node) || is_late && *node == self.store.node())))
     }
 
     async fn install(&self, follows: u64, entries: Vec<Entry>) -> Result<Vec<Manager>, kv::Error> {

@@ -262,6 +262,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("reclaimed-generation-stays-open", advisory::needless_reclaim::<true>),
     ("advisory-clock-ignored", advisory::fast_holder),
     ("advisory-table-not-repaired", advisory::rolling_restart),
+    ("cut-off-gateway-manages-locks", advisory::request_while_cut_off),
     ("slow-advisory-manager-stays", advisory::slow_primary),
     ("advisory-rows-not-adopted", advisory::held_across_an_upgrade),
     ("dead-span-not-cut", queues::job_among_deleted_rows),

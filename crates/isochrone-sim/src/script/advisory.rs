@@ -272,6 +272,26 @@ pub fn slow_primary(seed: u64) -> Result<(), String> {
     }
 }
 
+/// A gateway reaches no manager for a while, and no probe has noticed it yet. It replaces them when it is back, but
+/// not by itself: its links may flap.
+pub fn request_while_cut_off(seed: u64) -> Result<(), String> {
+    let mut locks = Locks::open(seed, 3, choose_secondary)?;
+    locks.stage.intercept_payloads(|from, _, payload| match (from, call(payload)) {
+        (THIRD, Some(Call::OtherOperation)) => Action::Lose,
+        (THIRD, Some(Call::Seal)) => Action::Hold,
+        _ => Action::Pass,
+    });
+    let request = locks.begin(THIRD, "pg_try_advisory_lock", 2)?;
+    locks.stage.wait(3 * SECOND)?;
+    locks.stage.release_calls();
+    locks.stage.until(SET_UP_MAX, "the request ends", |_| request.is_done())?;
+    locks.gets_in_time(SECONDARY, 3)?;
+    match locks.managers(SECONDARY)?.contains(&THIRD) {
+        true => Err("SIM93: a gateway that was cut off a moment ago manages advisory locks".into()),
+        false => locks.is_refused(SECONDARY, 1),
+    }
+}
+
 /// A lock is taken as a stored row, and held while the upgrade is finished.
 pub fn held_across_an_upgrade(seed: u64) -> Result<(), String> {
     let options = Options { nodes: 3, faults: [(Fault::Upgrade, 1)].into(), ..Options::quiet(seed) };
