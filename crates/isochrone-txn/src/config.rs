@@ -40,7 +40,7 @@ impl Staging {
         self.rows_min / 16
     }
 
-    /// Pieces resolved at once. Fewer than are staged at once: whoever writes beside it waits behind each of
+    /// Pieces resolved at once. Fewer than may be staged at once: whoever writes beside it waits behind each of
     /// them, and nobody waits for the last one.
     pub(crate) fn resolves(&self) -> usize {
         (self.parallel / 2).max(1)

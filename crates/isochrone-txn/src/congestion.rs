@@ -27,9 +27,9 @@ impl CongestionWindow {
         CongestionWindow { steps: steps_max.into(), steps_max }
     }
 
-    /// May a write with so many pieces under way send another?
-    pub fn has_room(&self, under_way: usize) -> bool {
-        under_way < self.steps.load(Relaxed) / STEPS_PER_PIECE
+    /// May a write with so many pieces under way send another? One that might miss its deadline is not slowed down.
+    pub fn has_room(&self, under_way: usize, is_urgent: bool) -> bool {
+        under_way < if is_urgent { self.steps_max } else { self.steps.load(Relaxed) } / STEPS_PER_PIECE
     }
 
     /// Waits for the answer to a piece, and learns from its time.
@@ -56,9 +56,10 @@ mod tests {
         let window = CongestionWindow::new(8);
         let after = |millis| {
             window.learn(Duration::from_millis(millis));
-            (0..).take_while(|under_way| window.has_room(*under_way)).count()
+            (0..).take_while(|under_way| window.has_room(*under_way, false)).count()
         };
         assert_eq!([10, 600, 600, 600, 10, 500, 10, 10, 600].map(after), [8, 4, 2, 2, 2, 2, 2, 3, 2]);
+        assert!(window.has_room(7, true) && !window.has_room(8, true));
         assert_eq!([10; 30].map(after)[22..], [7, 8, 8, 8, 8, 8, 8, 8]);
     }
 }

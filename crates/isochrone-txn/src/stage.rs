@@ -38,7 +38,7 @@ use crate::spill::STEP_ENTRIES;
 
 /// Time to stage a transaction, beside the deadline that every piece has: so much for each piece's worth of
 /// bytes and of rows. Far more than a busy node needs; a slower transaction is refused.
-const TIME_PER_PIECE: Duration = Duration::from_secs(2);
+const TIME_PER_PIECE: Duration = Duration::from_millis(500);
 /// Pieces that get their timestamps at a time: all must have them before the schema lease ends.
 const FIXES_MAX: usize = 512;
 /// Shards that one commit notice names.
@@ -191,8 +191,12 @@ pub(crate) async fn stage(
     let (mut anchored, mut alone) = (false, false);
     let mut under_way = FuturesUnordered::new();
     loop {
+        let allowed = coordinator.config.deadline / 2 + TIME_PER_PIECE * staged.sent.len() as u32;
+        let is_behind = coordinator.clock.last() > now.plus_micros(allowed.as_micros() as u64);
         // The anchor goes alone: whoever meets another piece finds its record.
-        while under_way.is_empty() || anchored && !alone && coordinator.window.has_room(under_way.len()) {
+        while under_way.is_empty()
+            || anchored && !alone && coordinator.window.has_room(under_way.len(), is_behind)
+        {
             let writes = rest.cut(coordinator).await?;
             let (Some(first), Some(last)) = (writes.first(), writes.last()) else { break };
             let no = numbers.next().expect("there are more numbers than rows");
@@ -314,7 +318,7 @@ async fn fix(
             Ok(Prepared::Refused(why)) => return Err(Error::Serialization(why)),
             Ok(other) => return Err(Error::Internal(format!("a staged piece was answered with {other:?}"))),
             // The requests may have crowded each other out of a leader's queue, as they would in every retry of
-            // the transaction. The rest goes at the pace at which it was staged.
+            // the transaction. The rest goes a few at a time.
             Err(api::Error::NotServed(_) | api::Error::Ambiguous(_))
                 if let Some(parallel) = slower.take().filter(|parallel| ids.len() > *parallel) =>
             {

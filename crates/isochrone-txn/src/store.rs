@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use isochrone_base::backpressure::DELAY_MAX;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value, bank};
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_kv::{
@@ -123,7 +124,10 @@ impl Store {
         let (mut left, mut under_way) = (batches(coordinator, rows).into_iter(), FuturesUnordered::new());
         let mut result = Ok(());
         loop {
-            while coordinator.window.has_room(under_way.len())
+            // A backfill must end within its lease, although each round may be delayed (TH10).
+            let after_two_rounds = coordinator.clock.last().plus_micros(2 * DELAY_MAX.as_micros() as u64);
+            let is_urgent = backfill.is_some_and(|backfill| backfill.max_ts < after_two_rounds);
+            while coordinator.window.has_room(under_way.len(), is_urgent)
                 && let Some(batch) = left.next()
             {
                 under_way.push(coordinator.in_task(write_batch(coordinator.clone(), batch, backfill)));

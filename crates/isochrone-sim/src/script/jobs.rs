@@ -248,7 +248,7 @@ pub fn resolution_at_a_follower_that_is_behind(seed: u64) -> Result<(), String> 
     let (mut stage, shard) = open(seed, Tuning::USUAL)?;
     stage.world.machines[&LEADER].set_backpressure(Backpressure::Delay(DELAY_MAX));
     let commit = stage.spawn(LEADER, |node| write_bulk(node, 12_000));
-    stage.until(120 * SECOND, "a staged commit ends", |_| commit.is_done())?;
+    stage.until(60 * SECOND, "a staged commit ends", |_| commit.is_done())?;
     stage.wait(SECOND / 2)?;
     stage.set_backpressure(Backpressure::None);
     stage.world.machines[&FOLLOWER].set_backpressure(Backpressure::Delay(DELAY_MAX));
