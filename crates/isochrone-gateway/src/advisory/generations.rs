@@ -246,20 +246,23 @@ impl NodeAdvisory {
         }
     }
 
-    /// The gateways, beginning with this one: the quick ones, and the slow ones. This one counts as slow if its search
-    /// is late: it was probably cut off, and does not know yet whether its links flap.
-    async fn candidates(&self) -> Result<(Vec<NodeId>, Vec<NodeId>), kv::Error> {
+    /// The gateways, beginning with this one: the quick ones, and the slow ones.
+    async fn candidates(&self, is_slow: bool) -> Result<(Vec<NodeId>, Vec<NodeId>), kv::Error> {
         let all = [self.store.node()].into_iter().chain(self.store.gateways().await?);
-        let (now, view) = (self.store.now(), &self.lock().view);
-        let is_late =
-            view.seeks_since.is_some_and(|since| now > since.plus_micros(ANSWER_WAIT_MAX.as_micros() as u64))
-                && !bank::has("cut-off-gateway-manages-locks");
-        Ok(all.partition(|node| !(view.slow.contains(node) || is_late && *node == self.store.node())))
+        let view = &self.lock().view;
+        Ok(all.partition(|node| !(view.slow.contains(node) || is_slow && *node == self.store.node())))
+    }
+
+    /// A gateway whose search for managers is late was probably cut off. It does not know yet whether its links flap.
+    fn is_late(&self) -> bool {
+        let since = self.lock().view.seeks_since.filter(|_| !bank::has("cut-off-gateway-manages-locks"));
+        since.is_some_and(|since| self.store.now() > since.plus_micros(ANSWER_WAIT_MAX.as_micros() as u64))
     }
 
     async fn install(&self, follows: u64, entries: Vec<Entry>) -> Result<Vec<Manager>, kv::Error> {
         let wait_max = ANSWER_WAIT_MAX + WAIT_PER_ENTRY * entries.len() as u32;
-        let (request, (quick, slow)) = (&Request::Install { follows, entries }, self.candidates().await?);
+        let (request, (quick, slow)) =
+            (&Request::Install { follows, entries }, self.candidates(self.is_late()).await?);
         let mut managers = Vec::new();
         for nodes in quick.chunks(OFFERS_MAX).chain(slow.chunks(OFFERS_MAX)) {
             let mut calls = FuturesUnordered::new();
@@ -324,7 +327,7 @@ impl NodeAdvisory {
             let mine = stored.managers.iter().find(|(node, _)| *node == self.store.node());
             let is_lost = mine.is_some_and(|(_, table)| !lock(&self.tables).has(*table));
             let is_weak = self.lock().view.is_weak(&stored);
-            if is_lost || is_weak && self.candidates().await?.0.len() >= MANAGERS {
+            if is_lost || is_weak && self.candidates(false).await?.0.len() >= MANAGERS {
                 self.lock().view.known.take_if(|known| known.number < stored.number);
                 self.generation(Some(stored.number)).await?;
             }
