@@ -89,8 +89,8 @@ impl Flush {
         Ok(None)
     }
 
-    /// Beside loads, a table spans neither one of them nor two first bytes. It would overlap the tables of the next
-    /// flush, which then could not move down.
+    /// Does a load lie between the last family and this one, or do their first bytes differ in a flush with loads? A
+    /// table with both would overlap those of the next flush, which then could not move down.
     fn is_apart(&self, last: Key) -> bool {
         !self.loads.is_empty()
             && !last.is_empty()
