@@ -1,7 +1,7 @@
 //! The rows that point reads have last found in tables and loads.
 //!
 //! A write reads its row three times: for the statement, when the commit is evaluated, and when it is applied.
-//! Only the first has to search a block. Neither ever changes, so no entry is ever stale.
+//! Only the first has to search a block. Tables and loads never change, so no entry is ever stale.
 
 use std::sync::Mutex;
 
