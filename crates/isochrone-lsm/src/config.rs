@@ -66,6 +66,8 @@ pub struct Layout {
     pub separable_keys: fn() -> KeyRange,
     /// The prefix of a key that names its *family*, such as an index. A large family gets tables of its own.
     pub family_of: fn(&[u8]) -> &[u8],
+    /// The prefix of a family that names its *space*. Later loads will probably lie between two spaces.
+    pub space_of: fn(&[u8]) -> &[u8],
     /// The timestamp of a value, by which [`crate::Snapshot::scan`] skips blocks.
     pub timestamp_of: fn(&[u8]) -> u64,
     /// The time, above 0, from which no reader needs the row with this key and value. Such a row can

@@ -24,6 +24,7 @@ pub const LAYOUT: Layout = Layout {
     is_separable: |key| key.starts_with(b"u"),
     separable_keys: || KeyRange::prefix(b"u"),
     family_of: |key| &key[..1],
+    space_of: |family| family,
     timestamp_of: |_| 0,
     dead_from: |_, value| Some(u64::from_be_bytes(value.strip_prefix(DEAD)?.try_into().ok()?)),
 };

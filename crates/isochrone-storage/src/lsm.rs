@@ -29,6 +29,7 @@ const LAYOUT: Layout = Layout {
         [space, ..] if *space == Space::Data.byte() => &key[..key.len().min(1 + INDEX_PREFIX_BYTES)],
         _ => &key[..1],
     },
+    space_of: |family| &family[..1],
     timestamp_of: |value| value.first_chunk().map_or(0, |ts| u64::from_be_bytes(*ts)),
     dead_from: |key, value| mvcc::dead_from(key, value).map(|ts| ts.0),
 };

@@ -25,8 +25,6 @@ pub(crate) struct Flush {
     loads: Arc<Vec<Load>>,
     loads_written: usize,
     rows: Merge,
-    /// That of the last row.
-    family: Key,
     separates: bool,
     output: Output,
 }
@@ -40,7 +38,6 @@ impl Flush {
             loads: memtable.loads(),
             loads_written: 0,
             rows: memtable.scan(&KeyRange::all(), false, u64::MAX),
-            family: Key::new(),
             separates: separable_bytes >= files.config.memtable_bytes / SEPARATED_PART,
             output: Output::new(files, 0),
             memtable,
@@ -76,8 +73,7 @@ impl Flush {
             if self.output.begins_family(&row.key) {
                 let family = KeyRange::prefix((files.layout.family_of)(&row.key));
                 let is_large = self.memtable.approximate_bytes(&family) >= files.config.small_table_bytes();
-                let last = std::mem::replace(&mut self.family, family.start);
-                if is_large || self.is_apart(last) {
+                if is_large || self.output.family().is_some_and(|last| self.is_apart(last, &family.start)) {
                     self.output.end_table()?;
                 }
                 // Such rows will probably move down as they are. Others are soon written again.
@@ -89,12 +85,12 @@ impl Flush {
         Ok(None)
     }
 
-    /// Does a load lie between the last family and this one, or do their first bytes differ in a flush with loads? A
-    /// table with both would overlap those of the next flush, which then could not move down.
-    fn is_apart(&self, last: Key) -> bool {
+    /// Does a load lie between two families, or are they of different spaces in a flush with loads? A table with
+    /// both would overlap those of the next flush, which then could not move down.
+    fn is_apart(&self, last: &Key, next: &Key) -> bool {
+        let space_of = self.view.files.layout.space_of;
         !self.loads.is_empty()
-            && !last.is_empty()
-            && (last[0] != self.family[0]
-                || !loads_in(&self.loads, &KeyRange::new(last, self.family.clone())).is_empty())
+            && (space_of(last) != space_of(next)
+                || !loads_in(&self.loads, &KeyRange::new(last.clone(), next.clone())).is_empty())
     }
 }

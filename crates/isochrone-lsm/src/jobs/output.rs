@@ -46,6 +46,11 @@ impl Output {
         Output { files: files.clone(), compresses: true, table: None, value_file: None, family: None, edit }
     }
 
+    /// The family of the last row.
+    pub fn family(&self) -> Option<&Key> {
+        self.family.as_ref().map(|(family, _)| family)
+    }
+
     /// Would this key be the first of its family?
     #[inline]
     pub fn begins_family(&self, key: &[u8]) -> bool {
