@@ -25,6 +25,7 @@ isochrone_base::bugs! {
     "birth-before-the-commit-index" [TH5] "a split's group starts before a restart can repeat it";
     "removal-ignores-replays" [TH6] "a replica is removed while another group replays its log";
     "leader-waits-for-its-sync" [SIM90] "a leader applies only what its own disk has stored";
+    "change-waits-for-the-sync" [SIM90] "a change of the members holds up all commits until the leader's disk has it";
     "late-disk-stops-the-loop" [SIM90] "a Raft loop sends nothing while a few batches wait for a slow disk";
     "deposed-leader-waits" [SIM90] "a leader that has lost its quorum waits a whole election timeout";
     "split-vote-waits" [SIM90] "two candidates that have split the vote wait a whole election timeout";

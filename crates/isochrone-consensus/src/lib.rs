@@ -15,7 +15,7 @@
 //! Invariants
 //!   C1  An entry is applied only when it is committed, and its effects are stored only when it is durable
 //!       here. A leader may apply before its own sync, so whoever runs a store must make the state machine's
-//!       flushes wait for the log. Followers and changes of members wait for the sync.
+//!       flushes wait for the log. Followers wait for the sync.
 //!   C2  A proposer hears `Ok` only after the entry it proposed, with the term it was proposed under, was applied.
 //!   C3  A proposer hears `NotLeader` or `Overloaded` only if its entry is in no log and never will be.
 //!       Five election timeouts after the leadership was lost, one that still waits hears `Ambiguous`.

@@ -56,10 +56,15 @@ impl Replica {
     }
 
     /// The last entry that may be applied once it is committed (C1). At a leader it is enough that the entry
-    /// is on its way to the log, unless the members may change or earlier terms are not applied yet.
+    /// is on its way to the log, unless earlier terms are not applied yet. That holds for a change of the members
+    /// too: a leader that loses it in a crash is like a follower that never got it.
     fn applicable(&self) -> LogIndex {
         let raft = &self.raft.raft;
-        match self.is_leader() && !raft.has_pending_conf() && !bank::has("leader-waits-for-its-sync") {
+        let is_current = || {
+            !raft.has_pending_conf()
+                || raft.apply_to_current_term() && !bank::has("change-waits-for-the-sync")
+        };
+        match self.is_leader() && is_current() && !bank::has("leader-waits-for-its-sync") {
             true => self.raft.store().last(),
             false => raft.raft_log.persisted,
         }
