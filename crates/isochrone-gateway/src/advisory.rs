@@ -53,7 +53,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Timestamp, bank};
+use isochrone_base::{Event, Timestamp, bank};
 use isochrone_catalog::relation::AdvisoryLocks;
 use isochrone_catalog::waiting::{AdvisoryCall, Mode};
 use isochrone_env::Env;
@@ -150,6 +150,8 @@ pub struct NodeAdvisory {
     tables: Mutex<Tables>,
     /// One task at a time looks for managers.
     finding: tokio::sync::Mutex<()>,
+    /// It has found some.
+    found: Event,
     /// Wakes the deadlock detector.
     wait_began: Arc<Notify>,
 }
@@ -157,8 +159,8 @@ pub struct NodeAdvisory {
 impl NodeAdvisory {
     /// Over this store.
     pub fn new(store: Arc<dyn KvStore>, env: Env, wait_began: Arc<Notify>) -> NodeAdvisory {
-        let (state, tables, finding) = Default::default();
-        NodeAdvisory { store, env, state, tables, finding, wait_began }
+        let (state, tables, finding, found) = Default::default();
+        NodeAdvisory { store, env, state, tables, finding, found, wait_began }
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeState> {

@@ -17,6 +17,7 @@ isochrone_base::bugs! {
     "reclaimed-generation-stays-open" [ADL1] "a gateway that starts during a reclaim uses the old managers";
     "advisory-rows-not-adopted" [ADL1] "advisory locks are lost when an upgrade is finished";
     "advisory-table-not-repaired" [SIM90] "advisory locks wait for a lease after a rolling restart";
+    "replaced-manager-is-awaited" [SIM91] "a request for an advisory lock waits for a manager that is replaced already";
     "cut-off-gateway-manages-locks" [SIM93] "a gateway that has just been cut off makes itself the manager of advisory locks";
     "slow-advisory-manager-stays" [SIM93] "a slow gateway goes on managing advisory locks";
     "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";
@@ -40,6 +41,7 @@ isochrone_base::bugs! {
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
     "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
     "slow-idle-owner-is-asked" [SIM91] "a sequence waits for a slow gateway whose lease has long ended";
+    "late-values-are-dropped" [SIM90] "a gateway asks a sequence's owner again, although the answer is on its way";
     "sequence-reads-one-by-one" [SIM90] "a new lease of a sequence takes five round trips instead of three";
     "busy-slow-owner-stays" [SIM93] "a slow gateway keeps a sequence while its own sessions use it";
     "slow-user-gets-the-sequence" [SIM93] "a sequence is handed to a slow gateway that asks often";

@@ -258,7 +258,7 @@ impl NodeSequences {
             let positions = if node == self.store.node() {
                 self.positions_as_owner(&counters)
             } else if let Some(messages::Answer::Positions(positions)) =
-                self.ask(node, &messages::Request::Positions(counters)).await
+                self.ask(node, &messages::Request::Positions(counters), rounds::ANSWER_WAIT_MAX).await
             {
                 positions
             } else {

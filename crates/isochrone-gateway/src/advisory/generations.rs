@@ -130,6 +130,13 @@ impl NodeAdvisory {
         }
     }
 
+    /// Resolves when this gateway knows a later generation.
+    pub(super) async fn outdated(&self, generation: u64) {
+        let is_outdated =
+            || self.known(Some(generation)).is_some() && !bank::has("replaced-manager-is-awaited");
+        self.found.until(is_outdated).await;
+    }
+
     fn find(&self, failed: Option<u64>) -> BoxFuture<'_, Result<Arc<Generation>, kv::Error>> {
         Box::pin(async move {
             let _one = self.finding.lock().await;
@@ -151,6 +158,7 @@ impl NodeAdvisory {
                 return Err(unavailable("the managers of advisory locks are changing"));
             }
             state.view.seeks_since = None;
+            self.found.notify();
             Ok(state.view.known.insert(Arc::new(found)).clone())
         })
     }

@@ -97,7 +97,12 @@ impl NodeAdvisory {
     async fn attempt(self: &Arc<Self>, operation: &Operation) -> Result<Option<Applied>, kv::Error> {
         let generation = self.generation(None).await?;
         self.review_later(&generation);
-        match self.at_all(&generation, operation).await {
+        let applied = tokio::select! {
+            biased;
+            applied = self.at_all(&generation, operation) => applied,
+            () = self.outdated(generation.number) => Err(Failure::ManagerLost),
+        };
+        match applied {
             Ok(applied) => Ok(Some(applied)),
             Err(Failure::Late) => Ok(None),
             Err(Failure::ManagerLost) => self.generation(Some(generation.number)).await.map(|_| None),

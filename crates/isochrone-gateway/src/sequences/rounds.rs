@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use isochrone_base::sync::{Striped, read, write};
 use isochrone_base::{Bytes, Event, NodeId, bank};
 use isochrone_jobs::state::is_transient;
@@ -22,11 +24,13 @@ use isochrone_types::{Error, SqlState};
 use tokio::sync::oneshot;
 
 use super::messages::{Answer, Position, Request};
-use super::owner::Acquired;
+use super::owner::{Acquired, LEASE};
 use super::{Drawn, NodeSequences};
 
-/// The longest wait for an owner's answer.
+/// An owner that takes longer to answer counts as silent.
 pub(super) const ANSWER_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Its values are still welcome for so long. Over slow links they come sooner than those of a new question.
+const LATE_ANSWER_WAIT_MAX: Duration = LEASE;
 /// The longest round: several leases and elections.
 const ROUND_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Between two attempts of a round. It doubles from the first to the second, which is short enough to
@@ -252,7 +256,7 @@ impl NodeSequences {
         waiters: &mut Vec<Waiter>,
         mut owner: Option<NodeId>,
     ) -> Reply {
-        let (mut silent, mut pause) = (None, PAUSE_MIN);
+        let (mut silent, mut pause, mut questions) = (None, PAUSE_MIN, FuturesUnordered::new());
         loop {
             waiters.retain(|waiter| !waiter.reply.is_closed());
             if waiters.is_empty() {
@@ -263,12 +267,21 @@ impl NodeSequences {
                 return Ok(Some(drawn));
             }
             if let Some(node) = owner.take() {
-                match self.ask_to_draw(node, counter, start, count).await? {
-                    Some(drawn) => return Ok(Some(drawn)),
-                    None => silent = Some(node),
+                questions.push(self.ask_to_draw(node, counter, start, count));
+                match self.timer.timeout(ANSWER_WAIT_MAX, questions.next()).await.flatten() {
+                    None | Some(Ok(None)) => silent = Some(node),
+                    Some(reply) => return reply,
                 }
             }
-            match self.acquire(counter, start, count, silent).await {
+            if bank::has("late-values-are-dropped") {
+                questions.clear();
+            }
+            let acquired = tokio::select! {
+                biased;
+                Some(Ok(Some(drawn))) = questions.next() => return Ok(Some(drawn)),
+                acquired = self.acquire(counter, start, count, silent) => acquired,
+            };
+            match acquired {
                 Ok(Acquired::Here(drawn)) => {
                     self.queues.set_owner(counter, None);
                     return Ok(Some(drawn));
@@ -298,7 +311,7 @@ impl NodeSequences {
         let (base, epoch) =
             self.with(counter, |states| states.get(&counter).map_or((start, 0), |s| (s.base, s.epoch)));
         let request = Request::Draw { counter, epoch, base, count: count.try_into().map_err(too_many)? };
-        Ok(match self.ask(node, &request).await {
+        Ok(match self.ask(node, &request, LATE_ANSWER_WAIT_MAX).await {
             Some(Answer::Drawn { epoch, base, first }) => {
                 first.checked_add(count).map(|end| Drawn { epoch, base, indexes: first..end })
             }
@@ -306,8 +319,8 @@ impl NodeSequences {
         })
     }
 
-    pub(super) async fn ask(&self, node: NodeId, request: &Request) -> Option<Answer> {
-        let answer = self.store.ask_gateway(node, request.encode(), ANSWER_WAIT_MAX).await;
+    pub(super) async fn ask(&self, node: NodeId, request: &Request, wait_max: Duration) -> Option<Answer> {
+        let answer = self.store.ask_gateway(node, request.encode(), wait_max).await;
         let answer =
             answer.inspect_err(|error| tracing::debug!(%error, %node, "a sequence's owner is silent"));
         Answer::decode(answer.ok()?).ok()
@@ -326,7 +339,7 @@ impl NodeSequences {
                 let drawn = tokio::select! {
                     biased;
                     drawn = self.draw_for(from, counter, base, count) => drawn.map_err(|e| e.to_string())?,
-                    () = self.timer.sleep(ANSWER_WAIT_MAX) => return Err("the sequence is not ready".into()),
+                    () = self.timer.sleep(LATE_ANSWER_WAIT_MAX) => return Err("the sequence is not ready".into()),
                 };
                 drawn.map_or(Answer::NotOwner, |d| Answer::Drawn {
                     epoch: d.epoch,

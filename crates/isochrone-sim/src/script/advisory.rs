@@ -272,6 +272,24 @@ pub fn slow_primary(seed: u64) -> Result<(), String> {
     }
 }
 
+/// The primary is known to be slow, and the request that has it replaced gets no answer from it.
+pub fn request_at_a_replaced_primary(seed: u64) -> Result<(), String> {
+    let mut locks = Locks::open(seed, 3, choose_secondary)?;
+    locks.stage.wait(crate::lasting::FIRST_CALM)?;
+    isochrone_base::sync::lock(&locks.stage.world.holds.slow_syncs).insert(PRIMARY, SECOND / 10);
+    locks.stage.wait(6 * SECOND)?;
+    locks.stage.intercept_payloads(|_, to, payload| match (to, call(payload)) {
+        (PRIMARY, Some(_)) => Action::Hold,
+        _ => Action::Pass,
+    });
+    let began = locks.stage.now();
+    locks.gets(THIRD, 2)?;
+    match locks.stage.now() - began {
+        took if took < SECOND / 2 => locks.is_refused(THIRD, 1),
+        took => Err(format!("SIM91: a free lock takes {took:?}")),
+    }
+}
+
 /// A gateway reaches no manager for a while, and no probe has noticed it yet. It replaces them when it is back, but
 /// not by itself: its links may flap.
 pub fn request_while_cut_off(seed: u64) -> Result<(), String> {

@@ -387,6 +387,47 @@ pub fn sequence_over_slow_links(seed: u64) -> Result<(), String> {
     }
 }
 
+/// An idle owner needs a new lease, and its links have just become so slow that it answers after a second.
+pub fn late_values(seed: u64) -> Result<(), String> {
+    let (mut stage, [owner, b, c]) = open(seed)?;
+    time_of(&mut stage, owner, "CREATE SEQUENCE idle")?;
+    time_of(&mut stage, owner, "SELECT nextval('idle')")?;
+    time_of(&mut stage, b, "SELECT nextval('idle')")?;
+    stage.wait(3 * SECOND)?;
+    stage.world.net.set_link_faults(both_ways(&[(owner, b), (owner, c)], LinkFault::Delays(250 * MS)));
+    match time_of(&mut stage, b, "SELECT nextval('idle')")? {
+        time if time < 2_500 * MS => Ok(()),
+        time => Err(format!("SIM90: a value takes {time:?} at round trips of 500 ms")),
+    }
+}
+
+/// A shard begins to move while its leader's disk stands still. The leader then loses its power, and with it
+/// the changes that it has applied.
+pub fn change_without_the_leaders_sync(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_with(Options { nodes: 4, ..Options::quiet(seed) }, false, &[0; 4])?;
+    let ([leader, stays, old, new], key) = ([1, 2, 3, 4].map(NodeId), account_key(4));
+    stage.until(30 * SECOND, "the replicas are balanced", Stage::is_balanced)?;
+    stage.settle_on(&key, [leader, stays, old], leader)?;
+    stage.world.holds.hold(leader, Hold::Disk);
+    stage.relocate(&key, vec![leader, stays, new])?;
+    for n in 0..20 {
+        stage.wait(50 * MS)?;
+        let written = stage.timed(stays, TxnOptions::default(), key.clone(), Some(n));
+        if !written.as_ref().is_ok_and(|(time, _)| *time < 200 * MS) {
+            return Err(format!("SIM90: write {n} waits for its leader's disk: {written:?}"));
+        }
+    }
+    stage.kill(leader);
+    stage.world.holds.release(leader, Hold::Disk);
+    stage.restart(leader);
+    stage.wait(5 * SECOND)?;
+    stage.settle_on(&key, [leader, stays, new], leader)?;
+    match stage.timed(leader, TxnOptions::default(), key, None)?.1 {
+        Some(19) => Ok(()),
+        other => Err(format!("SIM1: the last write was 19, and {other:?} is read")),
+    }
+}
+
 /// A shard moves away from its leader. Of the voters that stay, the one whose turn it is to lead is slow.
 pub fn leader_leaves_a_slow_node(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, leader, new], key) =
