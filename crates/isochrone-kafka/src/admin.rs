@@ -83,7 +83,8 @@ pub(crate) async fn alter_topic(
     }
     let relation = Relation { name: Name::qualified(TOPICS, name).into(), only: false };
     let actions = changes.into_iter().map(RelationAction::Parameters).collect();
-    let alter = AlterRelation { kind: ObjectKind::Topic, if_exists: false, relation, actions };
+    let alter =
+        AlterRelation { kind: ObjectKind::Topic, if_exists: false, relation, actions, concurrently: false };
     define(call, Ddl::AlterRelation(alter), only_validates).await
 }
 

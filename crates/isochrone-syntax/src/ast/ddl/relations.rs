@@ -290,6 +290,8 @@ pub struct AlterRelation {
     pub if_exists: bool,
     pub relation: Relation,
     pub actions: Vec<RelationAction>,
+    /// CONCURRENTLY, before the name of a table or behind its actions. DETACH has its own.
+    pub concurrently: bool,
 }
 
 #[derive(Clone, PartialEq, Debug)]

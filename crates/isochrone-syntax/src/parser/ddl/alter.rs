@@ -12,16 +12,19 @@ use crate::spellings::ddl::{DETACH_MODES, FIRINGS, IDENTITY_KINDS};
 
 impl Parser<'_> {
     pub(super) fn alter_relation(&mut self, kind: ObjectKind) -> Result<AlterRelation> {
+        let is_table = kind == ObjectKind::Table;
+        let mut concurrently = is_table && self.eat("concurrently");
         let if_exists = self.eat("if exists");
         let relation = match kind {
             ObjectKind::Table => self.relation()?,
             _ => Relation { name: self.object_name()?, only: false },
         };
-        let actions = match self.sole_action(kind)? {
-            Some(action) => vec![action],
-            None => self.list(Self::relation_action)?,
-        };
-        Ok(AlterRelation { kind, if_exists, relation, actions })
+        if !concurrently && let Some(action) = self.sole_action(kind)? {
+            return Ok(AlterRelation { kind, if_exists, relation, actions: vec![action], concurrently });
+        }
+        let actions = self.list(Self::relation_action)?;
+        concurrently = concurrently || is_table && self.eat("concurrently");
+        Ok(AlterRelation { kind, if_exists, relation, actions, concurrently })
     }
 
     /// An action that cannot stand beside others.

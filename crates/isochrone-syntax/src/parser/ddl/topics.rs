@@ -35,7 +35,7 @@ impl Parser<'_> {
         let (kind, if_exists) = (ObjectKind::Topic, self.eat("if exists"));
         let relation = Relation { name: ObjectName::from(self.topic_name()?), only: false };
         let actions = self.list(Self::topic_action)?;
-        Ok(Ddl::AlterRelation(AlterRelation { kind, if_exists, relation, actions }))
+        Ok(Ddl::AlterRelation(AlterRelation { kind, if_exists, relation, actions, concurrently: false }))
     }
 
     fn topic_action(&mut self) -> Result<RelationAction> {

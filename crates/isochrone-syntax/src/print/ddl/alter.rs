@@ -14,7 +14,8 @@ use crate::spellings::spelling;
 
 impl Display for AlterRelation {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        write!(f, "ALTER {} {}", self.kind, when(self.if_exists, "IF EXISTS "))?;
+        write!(f, "ALTER {} {}", self.kind, when(self.concurrently, "CONCURRENTLY "))?;
+        write!(f, "{}", when(self.if_exists, "IF EXISTS "))?;
         match self.kind {
             ObjectKind::Topic => write!(f, "{} {}", topic(&self.relation.name), commas(&self.actions)),
             _ => write!(f, "{} {}", self.relation, commas(&self.actions)),
