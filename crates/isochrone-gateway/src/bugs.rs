@@ -18,6 +18,7 @@ isochrone_base::bugs! {
     "advisory-rows-not-adopted" [ADL1] "advisory locks are lost when an upgrade is finished";
     "advisory-table-not-repaired" [SIM90] "advisory locks wait for a lease after a rolling restart";
     "replaced-manager-is-awaited" [SIM91] "a request for an advisory lock waits for a manager that is replaced already";
+    "outdated-managers-stay-known" [SIM91] "a request waits for a slow manager that another gateway has replaced";
     "cut-off-gateway-manages-locks" [SIM93] "a gateway that has just been cut off makes itself the manager of advisory locks";
     "slow-advisory-manager-stays" [SIM93] "a slow gateway goes on managing advisory locks";
     "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";

@@ -33,6 +33,7 @@ isochrone_base::bugs! {
     "unsteady-peer-is-awaited" [SIM91] "snapshots wait for a node whose links work only for moments";
     "leaders-balance-beside-a-delayed-node" [SIM93]
         "leaders move for balance while each new one has to wait for a delayed gateway";
+    "outage-ends-unsteadiness" [SIM93] "a node whose links flap counts as quick again whenever they fail";
     "last-probation-is-blamed" [HF4] "after an outage of all links, the node that trusts them last is slow";
     "old-reports-hide-an-outage" [HF4] "after an outage of all links, reports from before it make a node unsteady";
     "outage-counts-as-delay" [HF4] "the probes that an outage of all links has held make a node slow";

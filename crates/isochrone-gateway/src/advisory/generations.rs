@@ -335,9 +335,11 @@ impl NodeAdvisory {
             let mine = stored.managers.iter().find(|(node, _)| *node == self.store.node());
             let is_lost = mine.is_some_and(|(_, table)| !lock(&self.tables).has(*table));
             let is_weak = self.lock().view.is_weak(&stored);
-            if is_lost || is_weak && self.candidates(false).await?.0.len() >= MANAGERS {
-                self.lock().view.known.take_if(|known| known.number < stored.number);
-                self.generation(Some(stored.number)).await?;
+            let replaces = is_lost || is_weak && self.candidates(false).await?.0.len() >= MANAGERS;
+            // Another gateway may have replaced them.
+            let is_outdated = self.lock().view.known.take_if(|known| known.number < stored.number).is_some();
+            if replaces || is_outdated && !bank::has("outdated-managers-stay-known") {
+                self.generation(replaces.then_some(stored.number)).await?;
             }
             Ok::<_, kv::Error>(())
         };

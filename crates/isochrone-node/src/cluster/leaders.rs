@@ -215,7 +215,9 @@ impl Cluster {
                 }
             }
             if let Some(gateway) = self.liveness.gateway() {
-                gateway.set_slow_nodes(self.mesh.slow_nodes().collect());
+                let mut slow = self.mesh.delayed_nodes();
+                slow.extend(self.mesh.slow_nodes());
+                gateway.set_slow_nodes(slow.into_iter().collect());
             }
             if due.is_empty() {
                 // The meta range goes first.

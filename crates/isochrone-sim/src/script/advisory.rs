@@ -272,8 +272,9 @@ pub fn slow_primary(seed: u64) -> Result<(), String> {
     }
 }
 
-/// The primary is known to be slow, and the request that has it replaced gets no answer from it.
-pub fn request_at_a_replaced_primary(seed: u64) -> Result<(), String> {
+/// The primary is known to be slow, and a request gets no answer from it. Its own gateway replaces the primary, or
+/// another one has done that before.
+pub fn request_at_a_replaced_primary<const BY_ANOTHER: bool>(seed: u64) -> Result<(), String> {
     let mut locks = Locks::open(seed, 3, choose_secondary)?;
     locks.stage.wait(crate::lasting::FIRST_CALM)?;
     isochrone_base::sync::lock(&locks.stage.world.holds.slow_syncs).insert(PRIMARY, SECOND / 10);
@@ -282,6 +283,9 @@ pub fn request_at_a_replaced_primary(seed: u64) -> Result<(), String> {
         (PRIMARY, Some(_)) => Action::Hold,
         _ => Action::Pass,
     });
+    if BY_ANOTHER {
+        locks.gets(SECONDARY, 3)?;
+    }
     let began = locks.stage.now();
     locks.gets(THIRD, 2)?;
     match locks.stage.now() - began {

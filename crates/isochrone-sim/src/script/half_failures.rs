@@ -263,6 +263,26 @@ pub fn flapping<const OFF_MS: u32>(seed: u64) -> Result<(), String> {
     stage.endure(Lasting::Flapping(both_ways(&[(a, b)], LinkFault::LosesAll), OFF_MS * MS, 800 * MS))
 }
 
+/// All links of one node fail for seconds, again and again. One of them fails a moment before the other.
+pub fn unsteady_through_outages(seed: u64) -> Result<(), String> {
+    let (mut stage, [a, b, c]) = (Stage::open(seed, false, [0; 3])?, [1, 2, 3].map(NodeId));
+    let mut was_slow = false;
+    for round in 0..6 {
+        let all = [(a, b), (a, c)];
+        for (links, time) in [(&all[..1], 200 * MS), (&all[..], 4 * SECOND), (&[][..], SECOND)] {
+            stage.world.net.set_link_faults(both_ways(links, LinkFault::LosesAll));
+            let until = stage.now() + time;
+            while stage.now() < until {
+                stage.step()?;
+                if std::mem::replace(&mut was_slow, stage.is_slow(a)) && !was_slow {
+                    return Err(format!("SIM93: node {a} counts as quick again in round {round}"));
+                }
+            }
+        }
+    }
+    was_slow.then_some(()).ok_or("the node is never found unsteady".into())
+}
+
 /// All links of one node are slow.
 pub fn delayed_node(seed: u64) -> Result<(), String> {
     let (mut stage, [a, b, c]) = open(seed)?;

@@ -194,16 +194,19 @@ impl Topology {
         peer.detector.is_on_probation_since(since_outage.unwrap_or(Duration::MAX))
     }
 
-    /// Are all links of this node on probation or down, although other nodes trust theirs? While all are
-    /// down nothing new is known.
+    /// Are all links of this node on probation or down, although other nodes trust theirs? Then it stays so
+    /// until one is up, since an outage hides what the others trust.
     fn is_unsteady(&self) -> bool {
         let states = || self.own.links.iter().map(|link| link.state);
         if states().all(|state| state == LinkState::Down) {
             return self.outlier.is_unsteady;
         }
-        states().all(|state| state != LinkState::Up)
-            && self.peers.values().any(|peer| self.has_failed_alone(peer))
-            && self.trusted_links().any(|ends| !ends.contains(&self.own.node))
+        let is_shown = || {
+            self.peers.values().any(|peer| self.has_failed_alone(peer))
+                && self.trusted_links().any(|ends| !ends.contains(&self.own.node))
+        };
+        let stays = self.outlier.is_unsteady && !bank::has("outage-ends-unsteadiness");
+        states().all(|state| state != LinkState::Up) && (stays || is_shown())
     }
 
     /// What all links within the region have in common. Of a single link, either end may be at fault. A
