@@ -20,6 +20,7 @@ pub mod bank;
 pub mod bugs;
 pub mod changes;
 pub mod codec;
+pub mod entry;
 mod event;
 pub mod hash;
 pub mod ids;

@@ -121,6 +121,14 @@ pub const LARGE_COLUMNS: u32 = 4;
 pub const LOADS: u32 = 4;
 /// Tables record their dead rows, and a deletion leaves no marker in the history.
 pub const EXPIRY: u32 = 4;
+/// A stored `jsonb` has a directory of its members.
+pub const JSONB_DIRECTORIES: u32 = 4;
+/// The entries of an index hold its INCLUDE columns.
+pub const INCLUDED_COLUMNS: u32 = 4;
+/// A column's rows may hold values of an earlier type that has the same representation.
+pub const RELABELED_COLUMNS: u32 = 4;
+/// A job rewrites a table beside its writers.
+pub const ONLINE_REWRITES: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

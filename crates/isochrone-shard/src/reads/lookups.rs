@@ -61,7 +61,7 @@ impl Lookups {
         let found = answers.rows.iter().take(self.keys.len()).flatten().flatten().map(|seen| &seen.value);
         let scanned = answers.pages.iter().flatten().flat_map(|page| &page.rows).map(|(_, value)| value);
         let entries = found.chain(scanned).take(Lookups::COUNT_MAX);
-        entries.map_while(|entry| Some([self.table.as_deref()?, entry].concat()))
+        entries.map_while(|entry| Some(isochrone_base::entry::row_key(self.table.as_deref()?, entry)))
     }
 
     /// A range that holds all its keys and ranges.

@@ -14,7 +14,7 @@
 
 use isochrone_base::keyspace::{index_prefix, user_index_of};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
-use isochrone_base::{Bytes, KeyRange, Timestamp, Value, bank};
+use isochrone_base::{Bytes, KeyRange, Timestamp, Value, bank, entry};
 use isochrone_kv::{Conflict, Error};
 use isochrone_shard::api::ReadSpan;
 
@@ -68,7 +68,7 @@ impl Txn {
             let mut row = index_prefix(table, 0);
             for (key, primary) in std::mem::replace(entries, Vec::with_capacity(entries.len())) {
                 row.truncate(INDEX_PREFIX_BYTES);
-                row.extend_from_slice(&primary);
+                row.extend_from_slice(entry::split(&primary).1);
                 if let Some(freed) = self.refilled_at(&row)? {
                     // The new row may have the same entry. This read must not make that write a conflict.
                     if self.writes.get(&key)?.is_some() && !self.cx.is_serializable() {
