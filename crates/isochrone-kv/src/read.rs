@@ -91,6 +91,8 @@ pub struct BatchRead<'a> {
     pub keys: Cow<'a, [Key]>,
     /// Their lock. A batch with locks replaces the last such batch.
     pub lock: Lock,
+    /// In place of that, the lock of each key, unless this is empty.
+    pub locks: &'a [Lock],
     /// The ranges whose first pages are read. A batch with locks has none.
     pub ranges: &'a [KeyRange],
     /// How they are scanned.
@@ -98,6 +100,8 @@ pub struct BatchRead<'a> {
     /// They are entries of a secondary index, whose rows will be read too. The key of such a row is this prefix
     /// and the entry's value.
     pub table: Option<&'a [u8]>,
+    /// Those rows will not be announced, so the ones that lie in other shards are read at once too.
+    pub reads_all_rows: bool,
     /// What will be read of the rows.
     pub columns: ColumnSet,
 }
@@ -108,6 +112,8 @@ impl<'a> BatchRead<'a> {
         BatchRead {
             keys: keys.into(),
             lock,
+            locks: &[],
+            reads_all_rows: false,
             ranges: &[],
             options: ScanOptions { reverse: false, rows_max: 1 },
             table: None,

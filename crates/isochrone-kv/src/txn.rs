@@ -132,6 +132,8 @@ pub trait KvTxn: Send {
     /// Says what is about to be read, locked or claimed, so that a shard can be asked once for all of it. A
     /// hint: the caller then asks for each row as usual, and only those enter the read set.
     fn announce<'a>(&'a mut self, batch: BatchRead<'a>) -> BoxFuture<'a, ()>;
+    /// Does a read of this key go to another node?
+    fn is_remote(&self, key: &[u8]) -> bool;
     /// The deletions that were committed in a small range after a timestamp, each with its own. Those of
     /// absent keys count. Not validated, and empty before [`isochrone_base::version::CONCURRENCY`].
     fn deletions<'a>(
@@ -165,6 +167,13 @@ pub trait KvTxn: Send {
         key: &'a [u8],
         range: &'a KeyRange,
     ) -> BoxFuture<'a, Result<Vec<Key>, Error>>;
+    /// Whether writers' locks may be requested late, in batches, once many rows at other nodes have been locked one by
+    /// one. That applies above READ COMMITTED, where a row that another transaction changes is a conflict anyway.
+    fn postpone_locks(&mut self, may: bool);
+    /// Would the lock of this key be postponed, if its row has been read ahead?
+    fn postpones_lock(&self, key: &[u8]) -> bool;
+    /// Requests the locks that were postponed, and waits for their holders.
+    fn take_postponed_locks(&mut self) -> BoxFuture<'_, Result<(), Error>>;
     /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
     fn holds_lock(&self, key: &[u8]) -> bool;
     /// Releases the lock on a key and forgets the read of it. The transaction must have no write of the key,

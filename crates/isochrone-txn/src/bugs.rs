@@ -45,6 +45,8 @@ isochrone_base::bugs! {
     "skipped-row-counts-as-validated" [T6] "a moving snapshot trusts the locks of written rows";
     "index-read-trusts-locks" [X13] "an index is read without validating the written rows";
     "refilled-key-keeps-its-entries" [X13] "a deleted row's entries lead to the next row of its key";
+    "postponed-locks-are-not-taken" [LA4] "the rows that a long loop has written stay unlocked";
+    "batch-keeps-later-locks" [LA1] "a batch over several shards holds rows behind one that it has to wait for";
     "compared-commit-is-pushed" [T6] "a commit is pushed above its comparison of columns";
     "rows-never-compared" [R45] "a change of any column fails the validation of a row";
     "validation-uses-up-the-deadline" [SIM8] "a commit whose validation is slow never succeeds";

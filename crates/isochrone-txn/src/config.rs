@@ -40,6 +40,11 @@ impl Staging {
         self.rows_min / 16
     }
 
+    /// Requests to other nodes for single rows, after which a statement is taken to be a loop over many.
+    pub(crate) fn scattered_after(&self) -> usize {
+        self.rows_min / 128
+    }
+
     /// Pieces resolved at once. Fewer than may be staged at once: whoever writes beside it waits behind each of
     /// them, and nobody waits for the last one.
     pub(crate) fn resolves(&self) -> usize {

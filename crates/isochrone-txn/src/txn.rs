@@ -58,6 +58,7 @@ mod locks;
 mod lost_locks;
 mod older;
 mod partial_rows;
+mod postponed;
 mod pushdown;
 mod reading;
 mod requests;
@@ -94,6 +95,7 @@ struct Txn {
     batches: Batches,
     writes: Writes,
     locks: Locks,
+    postponed: postponed::Postponed,
     index_checks: IndexChecks,
     failure: Failure,
     /// What the running request wants of its rows.
@@ -123,6 +125,7 @@ impl Coordinator {
             batches: Batches::default(),
             writes: Writes::default(),
             locks: Locks::default(),
+            postponed: Default::default(),
             index_checks: IndexChecks::new(snapshot.ts()),
             failure: Failure::permanent(error),
             columns: ColumnSet::ALL,

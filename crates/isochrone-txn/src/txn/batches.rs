@@ -5,6 +5,7 @@
 //! | announces keys and ranges | a list | one `look_up` for each shard |
 //! | announces entries of an index, and their table | a second list | the same, if the shard is at another node |
 //! | reads many keys in order, as loads and bulk writes do | a window | a `scan` from the present key |
+//! | reads many keys at other nodes in no order, as triggers and loops do | growing windows | the same |
 //! | has read a long page | the next page | a `scan`, on another thread or node |
 //!
 //! Rows that were announced with locks ([`super::locks`]) are read here too, if they are unchanged (LA2).
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 
 use futures_util::stream::{StreamExt, iter};
 use isochrone_base::row::ColumnSet;
-use isochrone_base::{Key, KeyRange, version};
+use isochrone_base::{Key, KeyRange, Timestamp, entry, version};
 use isochrone_kv::buffer::covered;
 use isochrone_kv::{self as kv, BatchRead, Lock, ScanOptions};
 use isochrone_shard::api::{Answers, Lookups, Page, ReadAs, Seen, ShardClient};
@@ -34,6 +35,9 @@ const REQUESTS_MAX: usize = 64;
 const WINDOW_BYTES_MAX: usize = 64 << 10;
 /// Rows of a window, at first and at most.
 const WINDOW_ROWS: (usize, usize) = (8, 1_024);
+/// A window over scattered reads has so many rows for each read that has missed. A round trip takes longer than
+/// sending a thousand rows, so what is read in vain costs less time than those misses did.
+const ROWS_PER_MISS: usize = 4;
 /// Indexes that get windows; keys of further ones are read one by one.
 const INDEXES_MAX: usize = 16;
 /// Most reads between two windows that nobody uses.
@@ -49,6 +53,8 @@ pub(super) struct Batches {
     next_entry: Option<(Index, Key, ColumnSet)>,
     misses: usize,
     backoffs: BTreeMap<Index, Backoff>,
+    /// The reads of each index that went to another node, at this snapshot.
+    remote_misses: (Timestamp, Vec<(Index, usize)>),
 }
 
 /// Reads to leave out before the next window, and how many it was the last time.
@@ -65,6 +71,9 @@ impl Batches {
         if let known @ Some(_) = self.cache.get(who, key) {
             return known;
         }
+        if self.read_scattered(cx, who, key).await {
+            return self.cache.get(who, key);
+        }
         if let Some((table, columns)) = table {
             let batch =
                 BatchRead { table: Some(&table), columns, ..BatchRead::keys(vec![key.to_vec()], Lock::None) };
@@ -72,7 +81,8 @@ impl Batches {
             return self.cache.get(who, key);
         }
         let rows = self.plan_window(cx, key)?;
-        self.read_window(cx, who, key, rows).await?.get(key)
+        self.read_window(cx, who, key, rows).await?;
+        self.cache.get(who, key)
     }
 
     /// The same for the first page of a range.
@@ -88,12 +98,15 @@ impl Batches {
             None if is_lookup(options) || table.is_some() => {}
             known => return known,
         }
+        if is_lookup(options) && self.read_scattered(cx, who, &range.start).await {
+            return self.cache.scan(who, range, options).await;
+        }
         if let Some((table, columns)) = table {
             let entries = BatchRead::unlocked(&[], std::slice::from_ref(range), options);
             Box::pin(self.read_list(cx, who, BatchRead { table: Some(&table), columns, ..entries })).await;
             return self.cache.scan(who, range, options).await;
         }
-        let rows = self.plan_window(cx, &range.start)?.max(LOOKUP_ROWS_MAX);
+        let rows = (!options.reverse).then(|| self.plan_window(cx, &range.start))??.max(LOOKUP_ROWS_MAX);
         self.read_window(cx, who, &range.start, rows).await?.scan(range, options)
     }
 
@@ -118,12 +131,11 @@ impl Batches {
 
     /// Asks each shard once for its keys and ranges, without locks.
     pub async fn read_list(&mut self, cx: &Context, who: ReadAs, batch: BatchRead<'_>) {
-        let BatchRead { keys, ranges, options, table, columns, .. } = batch;
+        let BatchRead { keys, ranges, options, table, columns, reads_all_rows, .. } = batch;
         let who = ReadAs { columns: cx.columns(columns), ..who };
         let (client, memory) = (&*cx.coordinator.client, cx.new_account());
-        let kept_bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / SHARE_DIVISOR);
-        let followed = self.cache.followed_rows(who);
-        let is_missing = |key: &&Key| followed.is_none_or(|list| list.place(key).is_none());
+        let kept_bytes_max = kept_bytes_max(cx);
+        let is_missing = |key: &&Key| !self.cache.has_unannounced(who, key);
         let all = Lookups {
             keys: keys.iter().take(Lookups::COUNT_MAX).filter(is_missing).cloned().collect(),
             ranges: ranges.iter().filter(|r| !r.is_empty()).take(Lookups::COUNT_MAX).cloned().collect(),
@@ -149,6 +161,14 @@ impl Batches {
             list.rows.extend(keys.into_iter().zip(rows.into_iter().chain(std::iter::repeat(None))));
             list.pages.extend(ranges.into_iter().zip(pages.into_iter().chain(std::iter::repeat(None))));
         }
+        let entries = list.rows.iter().filter_map(|(_, row)| Some(&row.as_ref()?.as_ref()?.value));
+        let entries = entries.chain(
+            list.pages.iter().flat_map(|(_, page)| page).flat_map(|page| &page.rows).map(|row| &row.1),
+        );
+        let table = table.filter(|_| reads_all_rows);
+        let all_rows = Vec::from_iter(
+            entries.map_while(|value| Some(entry::row_key(table?, value))).take(Lookups::COUNT_MAX),
+        );
         self.cache.keep_list(who, list, kept_bytes_max);
         if !followed.is_empty() {
             let mut rows = Vec::from_iter(followed.into_iter().map(|(row, key)| (key, row)));
@@ -158,6 +178,42 @@ impl Batches {
             let list =
                 List { options, index, rows, pages: Vec::new(), reads_left, follows_entries: true, memory };
             self.cache.keep_list(who, list, kept_bytes_max);
+        }
+        if !all_rows.is_empty() {
+            Box::pin(self.read_list(cx, who, BatchRead { columns, ..BatchRead::keys(all_rows, Lock::None) }))
+                .await;
+            self.cache.mark_unannounced();
+        }
+    }
+
+    /// The cache lacks this key. If many reads of its index have gone to another node, reads a window from it on, and
+    /// keeps that beside the earlier ones. So a loop over a small table soon has all of it.
+    async fn read_scattered(&mut self, cx: &Context, who: ReadAs, key: &[u8]) -> bool {
+        let Some(index) = key.first_chunk().filter(|_| cx.coordinator.client.is_remote(key)) else {
+            return false;
+        };
+        let (ts, all) = &mut self.remote_misses;
+        if std::mem::replace(ts, who.ts) != who.ts {
+            all.clear();
+        }
+        let Some((_, misses)) = all.iter_mut().find(|(known, _)| known == index) else {
+            all.extend((all.len() < INDEXES_MAX).then_some((*index, 1)));
+            return false;
+        };
+        *misses += 1;
+        if *misses <= cx.coordinator.config.staging.scattered_after()
+            || self.cache.scattered_bytes(who) >= kept_bytes_max(cx)
+        {
+            return false;
+        }
+        let (rows, end) = ((*misses * ROWS_PER_MISS).min(WINDOW_ROWS.1), KeyRange::prefix(index).end);
+        let end = self.cache.next_scattered(who, key).filter(|next| **next < end).cloned().unwrap_or(end);
+        match Box::pin(window_of(cx, who, KeyRange::new(key, end), rows)).await {
+            Some(window) => self.cache.keep_window(who, window, cx.new_account()),
+            None => {
+                *misses = 0;
+                false
+            }
         }
     }
 
@@ -184,7 +240,7 @@ impl Batches {
         Some((2 * hits).clamp(WINDOW_ROWS.0, WINDOW_ROWS.1))
     }
 
-    /// Reads so many rows from a key on, and keeps them unless they end with a large value.
+    /// Reads so many rows from a key on, in place of the last window of its index.
     async fn read_window(
         &mut self,
         cx: &Context,
@@ -194,10 +250,7 @@ impl Batches {
     ) -> Option<&mut Window> {
         let index: &Index = key.first_chunk()?;
         let range = KeyRange::new(key, KeyRange::prefix(index).end);
-        let page = cx.coordinator.client.scan(who, &range, false, rows, WINDOW_BYTES_MAX).await.ok()?;
-        let is_small = page.rows.last().is_none_or(|(_, value)| value.len() <= WINDOW_BYTES_MAX);
-        let window =
-            is_small.then(|| Window { range: covered(&range, page.rest.as_ref(), false), page, hits: 0 });
+        let window = window_of(cx, who, range, rows).await;
         self.cache.replace_window(who, index, window);
         self.cache.window(index)
     }
@@ -218,6 +271,17 @@ impl Batches {
                 .replace_next_page(who, NextPage { range: range.clone(), options, task, _memory: memory });
         }
     }
+}
+
+fn kept_bytes_max(cx: &Context) -> usize {
+    KEPT_BYTES_MAX.min(cx.coordinator.config.memory.share() / SHARE_DIVISOR)
+}
+
+/// The first rows of a range, unless they end with a large value.
+async fn window_of(cx: &Context, who: ReadAs, range: KeyRange, rows: usize) -> Option<Window> {
+    let page = cx.coordinator.client.scan(who, &range, false, rows, WINDOW_BYTES_MAX).await.ok()?;
+    let is_small = page.rows.last().is_none_or(|(_, value)| value.len() <= WINDOW_BYTES_MAX);
+    is_small.then(|| Window { range: covered(&range, page.rest.as_ref(), false), page, hits: 0 })
 }
 
 /// Divides lookups and their bytes among the shards, in ascending order and without duplicates.

@@ -5,10 +5,13 @@
 //!        RD3), so no commit can change that answer.
 //!   RA2  Only what is asked for enters the read set: reading ahead causes no conflict at COMMIT.
 //!   RA3  A window holds all rows of its range, and answers any read within it. Other answers serve only the
-//!        request that they were read for.
+//!        key, or the range and direction, that they were read for.
 //!
 //! Batches hold committed rows only, so a rollback leaves them. One is dropped when it has been asked as
 //! often as was expected, or to make room. Whatever is not here, for any reason, is left to an ordinary read.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::BytesMut;
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
@@ -37,6 +40,8 @@ enum Batch {
     List(List),
     /// At most one for each index.
     Window(Window),
+    /// At most one: the windows of rows at other nodes that are read in no order.
+    Scattered(Scattered),
     /// At most one. `None`: it has been asked for.
     NextPage(Option<NextPage>),
 }
@@ -61,6 +66,19 @@ pub(super) struct Window {
     pub hits: usize,
 }
 
+struct Scattered {
+    /// By their starts. They do not overlap.
+    windows: BTreeMap<Key, Window>,
+    memory: Account,
+}
+
+impl Scattered {
+    fn around(&self, key: &[u8]) -> Option<&Window> {
+        let before = self.windows.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        before.map(|(_, window)| window).filter(|window| window.range.contains(key))
+    }
+}
+
 /// A page that is being read. Dropped, the request is given up.
 pub(super) struct NextPage {
     pub range: KeyRange,
@@ -69,9 +87,26 @@ pub(super) struct NextPage {
     pub _memory: Account,
 }
 
-/// May a window answer such a scan?
+/// May a window be read for such a scan?
 pub(super) fn is_lookup(options: ScanOptions) -> bool {
-    !options.reverse && options.rows_max <= LOOKUP_ROWS_MAX
+    options.rows_max <= LOOKUP_ROWS_MAX
+}
+
+/// The page for a scan of a range, whose first rows are these. `whole` has what follows them all.
+fn first_rows<'r>(
+    mut rows: impl Iterator<Item = &'r (Bytes, Bytes)>,
+    (range, options): (&KeyRange, ScanOptions),
+    whole: Page,
+) -> Page {
+    let first = Vec::from_iter(rows.by_ref().take(options.rows_max).cloned());
+    let rest = match first.last().filter(|_| rows.next().is_some()) {
+        Some((last, _)) if options.reverse => {
+            Some(KeyRange { start: range.start.clone(), end: last.to_vec() })
+        }
+        Some((last, _)) => Some(KeyRange { start: KeyRange::point(last).end, end: range.end.clone() }),
+        None => whole.rest,
+    };
+    Page { rows: first, rest, newest: whole.newest }
 }
 
 /// An answer may lack large columns that a later reader wants, so that one has to look.
@@ -84,7 +119,8 @@ impl Cache {
     pub fn get(&mut self, who: ReadAs, key: &[u8]) -> Option<Option<Seen>> {
         self.find(who, |batch| match batch {
             Batch::List(list) => list.get(key),
-            Batch::Window(window) => window.get(key).map(Some),
+            Batch::Window(window) => window.get(key).inspect(|_| window.hits += 1).map(Some),
+            Batch::Scattered(scattered) => scattered.around(key)?.get(key).map(Some),
             Batch::NextPage(_) => None,
         })
     }
@@ -97,6 +133,7 @@ impl Cache {
             Batch::Window(window) => {
                 window.scan(range, options).inspect(|_| window.hits += SCAN_HITS).map(Some)
             }
+            Batch::Scattered(scattered) => scattered.around(&range.start)?.scan(range, options).map(Some),
             Batch::NextPage(next) => {
                 pending = next.take_if(|next| next.range == *range && next.options == options);
                 None
@@ -129,14 +166,58 @@ impl Cache {
         None
     }
 
-    /// The rows that have come with the last batch of entries.
-    pub fn followed_rows(&self, who: ReadAs) -> Option<&List> {
-        match self.0.last()? {
-            (reader, Batch::List(list)) if is_same_snapshot(*reader, who) && list.follows_entries => {
-                Some(list)
-            }
-            _ => None,
+    /// Has this row come without being announced, and from another node?
+    pub fn has_unannounced(&self, who: ReadAs, key: &[u8]) -> bool {
+        self.0.iter().filter(|(reader, _)| is_same_snapshot(*reader, who)).any(|(_, batch)| match batch {
+            Batch::List(list) => list.follows_entries && list.place(key).is_some(),
+            Batch::Scattered(scattered) => scattered.around(key).is_some(),
+            _ => false,
+        })
+    }
+
+    /// The last list has the rows that entries of an index lead to.
+    pub fn mark_unannounced(&mut self) {
+        if let Some((_, Batch::List(list))) = self.0.last_mut() {
+            list.follows_entries = true;
         }
+    }
+
+    fn scattered(&self, who: ReadAs) -> Option<&Scattered> {
+        self.0.iter().find_map(|(reader, batch)| match batch {
+            Batch::Scattered(scattered) if is_same_snapshot(*reader, who) => Some(scattered),
+            _ => None,
+        })
+    }
+
+    /// Bytes of the windows that [`Cache::keep_window`] has kept.
+    pub fn scattered_bytes(&self, who: ReadAs) -> usize {
+        self.scattered(who).map_or(0, |scattered| scattered.memory.held())
+    }
+
+    /// Where the first of them behind this key begins.
+    pub fn next_scattered(&self, who: ReadAs, key: &[u8]) -> Option<&Key> {
+        let mut later =
+            self.scattered(who)?.windows.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded));
+        later.next().map(|(start, _)| start)
+    }
+
+    /// Keeps a window beside the others of its snapshot. It must end before the next one. False: there is no room.
+    pub fn keep_window(&mut self, who: ReadAs, window: Window, memory: Account) -> bool {
+        if self.scattered(who).is_none() {
+            self.0.retain(|(_, batch)| !matches!(batch, Batch::Scattered(_)));
+            self.0.insert(0, (who, Batch::Scattered(Scattered { windows: BTreeMap::new(), memory })));
+        }
+        let bytes =
+            window.page.rows.iter().map(|row| size_of_val(row) + row.0.len() + row.1.len()).sum::<usize>();
+        let scattered = self
+            .0
+            .iter_mut()
+            .find_map(|(_, batch)| if let Batch::Scattered(e) = batch { Some(e) } else { None });
+        scattered.is_some_and(|scattered| {
+            let fits = scattered.memory.grow(bytes + 2 * size_of::<Window>()).is_ok();
+            scattered.windows.extend(fits.then(|| (window.range.start.clone(), window)));
+            fits
+        })
     }
 
     /// Keeps a list if its account can pay for it. All lists together take at most `bytes_max`.
@@ -196,11 +277,13 @@ impl List {
     }
 
     fn scan(&mut self, who: ReadAs, range: &KeyRange, options: ScanOptions) -> Option<Option<Page>> {
-        if self.options == options
+        if self.options.reverse == options.reverse
             && let Ok(at) = self.pages.binary_search_by(|page| page.0.cmp(range))
         {
             self.reads_left -= 1;
-            return Some(self.pages[at].1.clone());
+            let whole = |page: &Page| Page { rows: Vec::new(), rest: page.rest.clone(), newest: page.newest };
+            let page = self.pages[at].1.as_ref();
+            return Some(page.map(|page| first_rows(page.rows.iter(), (range, options), whole(page))));
         }
         let as_page = |seen: Option<Seen>| Page {
             // When an absent row was deleted is not told.
@@ -237,22 +320,21 @@ impl List {
 }
 
 impl Window {
-    pub fn get(&mut self, key: &[u8]) -> Option<Option<Seen>> {
+    pub fn get(&self, key: &[u8]) -> Option<Option<Seen>> {
         let page = self.range.contains(key).then_some(&self.page)?;
-        self.hits += 1;
         let found = page.rows.binary_search_by(|(k, _)| k[..].cmp(key)).ok();
         Some(found.map(|i| Seen { value: page.rows[i].1.clone(), ts: page.newest }))
     }
 
-    /// All rows of a range, if they fit one page.
+    /// The first page of a range.
     pub fn scan(&self, range: &KeyRange, options: ScanOptions) -> Option<Page> {
-        let page = (is_lookup(options) && self.range.contains_range(range)).then_some(&self.page)?;
+        let page = self.range.contains_range(range).then_some(&self.page)?;
         let rows = &page.rows[page.rows.partition_point(|(key, _)| **key < *range.start)..];
-        let count = rows.iter().take(options.rows_max + 1).take_while(|(key, _)| range.contains(key)).count();
-        (count <= options.rows_max).then(|| Page {
-            rows: rows[..count].to_vec(),
-            rest: None,
-            newest: page.newest,
+        let rows = rows[..rows.partition_point(|(key, _)| range.contains(key))].iter();
+        let whole = Page { rows: Vec::new(), rest: None, newest: page.newest };
+        Some(match options.reverse {
+            true => first_rows(rows.rev(), (range, options), whole),
+            false => first_rows(rows, (range, options), whole),
         })
     }
 }

@@ -105,6 +105,8 @@ impl Txn {
         let (who, mut is_newer) = (self.reader(), false);
         let granted = if !request.wait_max.is_zero() && self.lock_announced(request).await {
             Granted::Unchanged
+        } else if let Some(seen) = self.read_before_lock(request).await {
+            self.postpone(request).await.map(|()| Granted::Row(seen))?
         } else if self.cx.options.isolation == Isolation::RepeatableRead {
             match self.request_lock(who, Request { wait_max: Duration::ZERO, ..request }).await {
                 // A row that has changed already is a conflict, and its holder is not waited for.
@@ -190,6 +192,11 @@ impl Txn {
     /// Reads a key's newest version when nobody is writing it, and holds its lock if there is none.
     async fn lock_if_absent(&mut self, key: &[u8], mode: LockMode) -> Result<Row, Error> {
         let request = self.lock_request(key, mode, Some(LockIf::Absent));
+        if !self.locks.is_announced(key)
+            && self.read_before_lock(request).await.is_some_and(|seen| seen.is_none())
+        {
+            return self.postpone(request).await.map(|()| self.row_of_snapshot(None));
+        }
         match self.lock_newest(Request { wait_max: Duration::ZERO, ..request }).await {
             Err(Error::LockTimeout(_)) => {}
             read => return read,
@@ -252,7 +259,7 @@ impl Txn {
             self.note_free(key, row.at);
             return Ok(Claim::Free);
         };
-        self.locks.give_back(&self.cx, key, held);
+        self.locks.give_back_soon(&self.cx, key, held);
         if ts > self.snapshot.ts()
             && (self.cx.is_serializable()
                 || self.cx.above_read_committed() && ts <= self.at_snapshot().uncertain_to)
@@ -273,6 +280,9 @@ impl Txn {
     }
 
     async fn lock_unread(&mut self, request: Request<'_>) -> Result<(), Error> {
+        if self.may_postpone(request) {
+            return self.postpone(request).await;
+        }
         match self.request_lock(self.at_snapshot(), Request { reads: None, ..request }).await? {
             Granted::Waited { .. } if self.cx.is_serializable() => {
                 self.move_up_after_wait(request, None).await
@@ -287,6 +297,7 @@ impl Txn {
     }
 
     async fn request_lock(&mut self, who: ReadAs, request: Request<'_>) -> Result<Granted, Error> {
+        self.postponed.count_request();
         let granted = self.locks.request(&self.cx, who, request).await;
         if matches!(granted, Err(Error::TooLarge(_) | Error::LockTimeout(_))) {
             // Nothing happened: the row was not read.

@@ -1,7 +1,7 @@
 //! The row locks that a transaction holds, their requests, and what a rollback to a savepoint undoes.
 //!
-//! Rows that were announced are locked in batches: one request locks those that follow, as far as nobody else
-//! holds them. After an error they are locked one by one.
+//! Rows that were announced are locked in batches: one round of requests locks those that follow, as far as nobody
+//! else holds them. After an error they are locked one by one.
 //!
 //! Invariants
 //!   X3  A key is in [`Locks`] before its lock is asked for, and every key there is unlocked once: by the
@@ -17,10 +17,10 @@
 //!        keeps only the first key of each request (lock escalation). Others then wait for the rows in
 //!        between too; nothing more is validated.
 
-use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use isochrone_base::{Key, KeyRange, Timestamp, bank, version};
 use isochrone_kv::key_map::KeyMap;
 use isochrone_kv::{Error, Lock};
@@ -40,6 +40,10 @@ const LOCK_BYTES: usize = 192;
 const UNDO_BYTES: usize = 96;
 /// Keys that are kept of one announcement; the others are locked one by one.
 const ANNOUNCED_KEYS_MAX: usize = 1_024;
+/// So many keys in a row, of one shard and one mode, are a batch by themselves.
+const RUN_KEYS_MIN: usize = 64;
+/// Requests of one batch.
+const PARTS_MAX: usize = 32;
 
 /// The request for one lock.
 #[derive(Clone, Copy)]
@@ -70,6 +74,8 @@ pub(super) struct Locks {
     /// The weakest mode in which a span holds rows that may have been changed (LA3).
     escalated: Option<LockMode>,
     announced: Announced,
+    /// Keys that are still to be unlocked, unless they have been granted again.
+    returned: Vec<Key>,
     undo: UndoLog,
     /// Rows that were read under KEY SHARE below SERIALIZABLE (X11).
     pub key_shared: BTreeSet<Key>,
@@ -80,10 +86,13 @@ pub(super) struct Locks {
 /// The rows that are about to be locked.
 #[derive(Default)]
 struct Announced {
-    mode: Option<LockMode>,
-    keys: VecDeque<Key>,
+    keys: VecDeque<(Key, LockMode)>,
     /// Of the first keys, which are locked.
     locked: VecDeque<LockedAhead>,
+    /// Nobody has asked yet for the rows of those.
+    is_unread: bool,
+    /// How often a batch had to give locks back. Each time halves the next ones.
+    setbacks: u32,
 }
 
 #[derive(Clone, Copy)]
@@ -149,7 +158,32 @@ impl Locks {
     /// Of a row that a batch has locked, and that was not asked for yet.
     fn locked_ahead(&self, key: &[u8]) -> Option<&LockedAhead> {
         let Announced { keys, locked, .. } = &self.announced;
-        keys.iter().zip(locked).find(|(k, _)| *k == key).map(|(_, locked)| locked)
+        keys.iter().zip(locked).find(|((k, _), _)| k == key).map(|(_, locked)| locked)
+    }
+
+    /// Will a batch lock it?
+    pub fn is_announced(&self, key: &[u8]) -> bool {
+        self.announced.keys.iter().any(|(k, _)| k == key)
+    }
+
+    /// Once for each batch at another node: this key, and those that are locked ahead of their turn.
+    #[inline]
+    pub fn unread_batch(&mut self, cx: &Context, key: &[u8]) -> Option<Vec<Key>> {
+        let Announced { keys, locked, is_unread, .. } = &mut self.announced;
+        let others = keys.iter().zip(&*locked).map(|((key, _), _)| key.clone());
+        (std::mem::take(is_unread) && !locked.is_empty() && cx.coordinator.client.is_remote(key))
+            .then(|| others.chain([key.to_vec()]).collect())
+    }
+
+    /// Counts a lock as granted without a request (LA4). False: it is held already.
+    pub fn assume(&mut self, key: &[u8], mode: LockMode) -> bool {
+        let held = self.granted(key);
+        let is_new = !mode.is_implied_by(held);
+        if is_new {
+            self.keys.insert(key, Some(mode.on_top_of(held))); // X3
+            self.undo.push(|| Undo::Lock(key.to_vec(), held));
+        }
+        is_new
     }
 
     /// Is the key held, or may a span hold it?
@@ -187,6 +221,7 @@ impl Locks {
         request: Request<'_>,
     ) -> Result<Granted, Error> {
         let Request { key, mode, reads, wait_max } = request;
+        self.unlock_returned(cx);
         let held = self.granted(key);
         if mode.is_implied_by(held) {
             return Ok(Granted::Already);
@@ -241,59 +276,133 @@ impl Locks {
     }
 
     /// These rows are about to be locked, in place of those that were announced before.
-    pub fn announce(&mut self, keys: Cow<'_, [Key]>, mode: LockMode) {
+    pub fn announce(&mut self, cx: &Context, keys: impl Iterator<Item = (Key, LockMode)>) {
+        self.unlock_returned(cx);
         // Rows under KEY SHARE may have changed since they were read: their next read must see that lock.
-        let fits = |key: &&Key| mode == LockMode::KeyShare || self.granted(key) != Some(LockMode::KeyShare);
-        let mut keys = keys.into_owned();
-        keys.truncate(keys.iter().take(ANNOUNCED_KEYS_MAX).take_while(fits).count());
-        self.announced = Announced { mode: Some(mode), keys: keys.into(), locked: VecDeque::new() };
+        let fits = |(key, mode): &(Key, _)| {
+            *mode == LockMode::KeyShare || self.granted(key) != Some(LockMode::KeyShare)
+        };
+        let keys = keys.take(ANNOUNCED_KEYS_MAX).take_while(fits).collect();
+        self.announced = Announced { keys, ..Announced::default() };
     }
 
     /// Locks an announced row with its batch. True: it is locked, and has no version above `ts` (LA2).
     pub async fn lock_announced(&mut self, cx: &Context, ts: Timestamp, key: &[u8], mode: LockMode) -> bool {
         let ahead = &mut self.announced;
-        let at = ahead.keys.iter().position(|k| k == key);
-        let Some(skipped) = at.filter(|_| ahead.mode == Some(mode)) else { return false };
+        let at = ahead.keys.iter().position(|(k, _)| k == key);
+        let Some(skipped) = at.filter(|at| ahead.keys[*at].1 == mode) else { return false };
         ahead.keys.drain(..skipped);
         ahead.locked.drain(..skipped.min(ahead.locked.len()));
         if ahead.locked.is_empty() {
-            self.request_batch(cx, ts, mode).await;
+            Box::pin(self.request_batch(cx, ts)).await;
         }
         self.announced.keys.pop_front();
         self.announced.locked.pop_front().is_some_and(|locked| locked.since == Some(ts))
     }
 
-    async fn request_batch(&mut self, cx: &Context, ts: Timestamp, mode: LockMode) {
+    /// The requests for the next keys: each has one shard and one mode. Also the request of each key, in their order.
+    fn plan_batch(&self, cx: &Context, escalate: bool) -> (Vec<(LockMode, Vec<Key>)>, Vec<usize>) {
+        let (mut parts, mut order) = (Vec::<(LockMode, Vec<Key>)>::new(), Vec::new());
+        let mut shards =
+            Vec::from_iter(self.announced.keys.front().map(|(key, _)| cx.coordinator.client.route_key(key)));
+        // A lock that is given back may be requested again at once (LR8).
+        let may_mix = !escalate && self.escalated.is_none() && cx.has(version::LOCK_RECLAIMS);
+        let mixed_max = ANNOUNCED_KEYS_MAX >> self.announced.setbacks.min(ANNOUNCED_KEYS_MAX.ilog2());
+        for (key, mode) in &self.announced.keys {
+            let part = (0..parts.len()).find(|at| parts[*at].0 == *mode && shards[*at].contains(key));
+            let is_enough = match part {
+                Some(_) => parts.len() > 1 && order.len() >= mixed_max,
+                None if parts.len() == 1 => !may_mix || order.len() >= RUN_KEYS_MIN.min(mixed_max),
+                None => parts.len() == PARTS_MAX,
+            };
+            if is_enough {
+                break;
+            }
+            order.push(part.unwrap_or_else(|| {
+                shards.extend((!parts.is_empty()).then(|| cx.coordinator.client.route_key(key)));
+                parts.push((*mode, Vec::new()));
+                parts.len() - 1
+            }));
+            parts[order[order.len() - 1]].1.push(key.clone());
+        }
+        (parts, order)
+    }
+
+    async fn request_batch(&mut self, cx: &Context, ts: Timestamp) {
+        self.unlock_returned(cx);
         let escalate = self.are_many(cx);
-        let client = &cx.coordinator.client;
-        let keys = self.announced.keys.make_contiguous();
-        let shard = client.route_key(&keys[0]);
-        let keys = &keys[..keys.iter().take_while(|key| shard.contains(key)).count()];
-        let fits = self.keys.len() + keys.len() <= LOCKS_MAX;
-        if keys.len() < 2 || !fits || !cx.has(version::STAGING) {
+        let (parts, order) = self.plan_batch(cx, escalate);
+        if order.len() < 2 || self.keys.len() + order.len() > LOCKS_MAX || !cx.has(version::STAGING) {
             return;
         }
+        let mode = parts[0].0;
         if escalate && mode >= LockMode::NoKeyUpdate {
             if self.escalated.is_none() {
                 self.undo.push(|| Undo::Escalation);
             }
             self.escalated = Some(self.escalated.map_or(mode, |held| held.min(mode)));
         }
-        for key in if escalate { &keys[..1] } else { keys } {
+        for key in parts.iter().flat_map(|(_, keys)| keys).take(if escalate { 1 } else { usize::MAX }) {
             let before = *self.keys.get_or_insert_with(key, || None); // X3
             self.undo.push(|| Undo::Lock(key.clone(), before));
         }
-        let Ok(granted) = client.lock_many(cx.id, keys, mode, ts, escalate).await else {
-            return self.announced.keys.clear();
-        };
-        for (key, locked) in keys.iter().zip(granted) {
+        let client = &cx.coordinator.client;
+        let answers =
+            join_all(parts.iter().map(|(mode, keys)| client.lock_many(cx.id, keys, *mode, ts, escalate)))
+                .await;
+        let has_failed = answers.iter().any(Result::is_err);
+        let mut answers =
+            Vec::from_iter(answers.into_iter().map(|granted| granted.unwrap_or_default().into_iter()));
+        let (mut surplus, Announced { keys, locked: ahead, .. }) = (Vec::new(), &mut self.announced);
+        for (at, ((key, mode), part)) in keys.iter().zip(order).enumerate() {
+            let Some(locked) = answers[part].next() else { continue };
+            if at > ahead.len() && !bank::has("batch-keeps-later-locks") {
+                surplus.push(key.clone());
+                continue;
+            }
             let before = self.keys.get(key).copied().flatten();
             // A row that has changed is asked for again by itself, which moves the snapshot.
-            if !locked.waited && (!escalate || *key == keys[0]) {
+            if !locked.waited && (!escalate || at == 0) {
                 let held = self.keys.get_or_insert_with(key, || None);
                 *held = Some(mode.on_top_of(*held));
             }
-            self.announced.locked.push_back(LockedAhead { since: (!locked.waited).then_some(ts), before });
+            if at == ahead.len() {
+                ahead.push_back(LockedAhead { since: (!locked.waited).then_some(ts), before });
+            }
+        }
+        self.announced.is_unread = true;
+        if has_failed {
+            self.announced.keys.truncate(self.announced.locked.len());
+        }
+        // LA1.
+        self.announced.setbacks += u32::from(!surplus.is_empty());
+        for key in surplus {
+            match self.granted(&key) {
+                None => self.returned.push(key),
+                held => self.give_back(cx, &key, held),
+            }
+        }
+        self.unlock_returned(cx);
+    }
+
+    /// As [`Locks::give_back`]. While a batch is being gone through, its locks are released together.
+    pub fn give_back_soon(&mut self, cx: &Context, key: &[u8], before: Option<LockMode>) {
+        match self.keys.get_mut(key).filter(|_| before.is_none() && self.escalated.is_none()) {
+            Some(held) if !self.announced.locked.is_empty() => {
+                *held = None;
+                self.returned.push(key.to_vec());
+            }
+            _ => self.give_back(cx, key, before),
+        }
+    }
+
+    /// To be called before any wait, and when a batch ends.
+    #[inline]
+    fn unlock_returned(&mut self, cx: &Context) {
+        if !self.returned.is_empty() {
+            let mut keys = std::mem::take(&mut self.returned);
+            keys.retain(|key| self.keys.get(key) == Some(&None) && self.keys.remove(key).is_some());
+            unlock(&*cx.coordinator.client, cx.id, &keys);
         }
     }
 
@@ -319,6 +428,7 @@ impl Locks {
     /// X9.
     pub fn rollback_to(&mut self, cx: &Context, reads: &mut ReadSet, mark: usize) {
         self.announced = Announced::default();
+        self.unlock_returned(cx);
         let Some(entries) = &mut self.undo.0 else { return };
         let undone = entries.split_off(mark.min(entries.len()));
         let ends_spans = undone.iter().any(|entry| matches!(entry, Undo::Escalation));

@@ -3,7 +3,7 @@
 
 use isochrone_base::{KeyRange, Timestamp, Value};
 use isochrone_kv::buffer::covered;
-use isochrone_kv::{BatchRead, Error, Page, ScanOptions, Validate};
+use isochrone_kv::{BatchRead, Error, Lock, Page, ScanOptions, Validate};
 use isochrone_shard::api::{self, Seen};
 
 use super::Txn;
@@ -35,11 +35,23 @@ impl Txn {
         Ok(seen.map(|s| s.value))
     }
 
+    /// The committed row at the snapshot, if a batch has it. Rows that were locked together are read together.
+    pub(super) async fn read_ahead(&mut self, key: &[u8]) -> Option<Option<Seen>> {
+        let who = self.reader();
+        let mut found = self.batches.get(&self.cx, who, key).await;
+        if found.is_none()
+            && let Some(keys) = self.locks.unread_batch(&self.cx, key)
+        {
+            let batch = BatchRead { columns: self.columns, ..BatchRead::keys(keys, Lock::None) };
+            Box::pin(self.batches.read_list(&self.cx, who, batch)).await;
+            found = self.batches.cache.get(who, key);
+        }
+        found.filter(|seen| !seen.as_ref().is_some_and(|seen| self.columns.is_missing_from(key, &seen.value)))
+    }
+
     /// The committed row at the snapshot, which may have to move for it.
     pub(super) async fn read_at_snapshot(&mut self, key: &[u8]) -> Result<Option<Seen>, Error> {
-        if let Some(seen) = self.batches.get(&self.cx, self.reader(), key).await
-            && !seen.as_ref().is_some_and(|seen| self.columns.is_missing_from(key, &seen.value))
-        {
+        if let Some(seen) = self.read_ahead(key).await {
             return Ok(seen);
         }
         for _ in 0..MOVES_MAX {

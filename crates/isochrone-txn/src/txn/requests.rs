@@ -207,12 +207,20 @@ impl KvTxn for Txn {
 
     fn announce<'a>(&'a mut self, batch: BatchRead<'a>) -> BoxFuture<'a, ()> {
         if let Some(mode) = mode_of(&self.cx, batch.lock) {
-            self.locks.announce(batch.keys, mode);
+            let own = batch.locks.iter().map(|lock| mode_of(&self.cx, *lock).unwrap_or(mode));
+            self.locks.announce(
+                &self.cx,
+                batch.keys.into_owned().into_iter().zip(own.chain(std::iter::repeat(mode))),
+            );
         } else if !self.batches.defers(&batch) && self.failure.check().is_ok() && self.snapshot.is_settled() {
             let who = self.at_snapshot();
             return Box::pin(self.batches.read_list(&self.cx, who, batch));
         }
         done()
+    }
+
+    fn is_remote(&self, key: &[u8]) -> bool {
+        self.cx.coordinator.client.is_remote(key)
     }
 
     fn deletions<'a>(
@@ -267,6 +275,18 @@ impl KvTxn for Txn {
             self.start_on_key(true).await?;
             self.locks.lock_and_list(&self.cx, key, range).await.map_err(|e| self.fail(e))
         })
+    }
+
+    fn postpone_locks(&mut self, may: bool) {
+        self.postponed.allow(may);
+    }
+
+    fn postpones_lock(&self, key: &[u8]) -> bool {
+        self.is_postponing(key)
+    }
+
+    fn take_postponed_locks(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.request_postponed().await.map_err(|e| self.fail(e)) })
     }
 
     fn holds_lock(&self, key: &[u8]) -> bool {
@@ -324,7 +344,7 @@ impl KvTxn for Txn {
     }
 
     fn takes_edit(&self, key: &[u8]) -> bool {
-        self.has_version(version::EDITS) && self.cx.coordinator.client.is_remote(key)
+        self.has_version(version::EDITS) && self.is_remote(key)
     }
 
     fn journal(&mut self, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error> {
@@ -371,6 +391,7 @@ impl KvTxn for Txn {
     fn stage(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.start().await?;
+            self.request_postponed().await.map_err(|e| self.fail(e))?;
             self.writes.seal_journal();
             // If this is dropped, some writes are gone.
             let given_up = Error::Unavailable("the transaction was given up while it wrote its rows".into());
@@ -382,6 +403,12 @@ impl KvTxn for Txn {
     }
 
     fn commit(mut self: Box<Self>) -> BoxFuture<'static, Result<Timestamp, Error>> {
+        if !self.postponed.is_empty() {
+            return Box::pin(async move {
+                self.request_postponed().await?;
+                self.commit().await
+            });
+        }
         self.writes.seal_journal();
         let Some(permits) = self.permits.take() else { return commit(self) };
         permits.note_locks(|row| self.locks.contains(row));

@@ -1,0 +1,115 @@
+//! Locks that a writer requests late, in batches (ADR 107).
+//!
+//! A trigger or a loop learns its keys one by one, and each lock at another node would cost it a round trip. Above READ
+//! COMMITTED, the lock's answer hardly bears on the result: the row is that of the snapshot, or else the transaction
+//! fails. So once many locks were granted without a wait, a row that has been read ahead is used at once.
+//!
+//! Invariant
+//!   LA4  A postponed lock counts as granted and lost (T13): its row is read at the snapshot, and COMMIT validates it
+//!        from there. It is requested before the transaction commits.
+
+use std::time::Duration;
+
+use isochrone_base::{Key, KeyRange, bank, version};
+use isochrone_kv::Error;
+use isochrone_shard::api::{LockMode, ReadSpan, Seen};
+
+use super::Txn;
+use super::locks::Request;
+use crate::coordinator::not_committed;
+
+/// Locks that wait to be requested.
+const KEYS_MAX: usize = 1_024;
+
+#[derive(Default)]
+pub(super) struct Postponed {
+    /// While it is allowed: how many locks have been requested one by one.
+    requests: Option<usize>,
+    keys: Vec<Key>,
+}
+
+impl Postponed {
+    pub fn allow(&mut self, may: bool) {
+        self.requests = may.then(|| self.requests.unwrap_or(0));
+    }
+
+    pub fn count_request(&mut self) {
+        self.requests.iter_mut().for_each(|requests| *requests += 1);
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
+
+impl Txn {
+    /// See [`isochrone_kv::KvTxn::postpones_lock`].
+    #[inline]
+    pub(super) fn is_postponing(&self, key: &[u8]) -> bool {
+        self.postponed.requests > Some(self.cx.coordinator.config.staging.scattered_after())
+            && self.cx.above_read_committed()
+            && self.locks.contended.is_none()
+            && self.cx.has(version::CONCURRENCY)
+            && self.cx.coordinator.client.is_remote(key)
+    }
+
+    /// A locking clause asks for the lock itself, and NOWAIT for its answer.
+    #[inline]
+    pub(super) fn may_postpone(&self, Request { key, mode, wait_max, .. }: Request<'_>) -> bool {
+        self.is_postponing(key)
+            && matches!(mode, LockMode::KeyShare | LockMode::Write | LockMode::Delete)
+            && !wait_max.is_zero()
+    }
+
+    /// The row at the snapshot, if the lock may be postponed and no request for this row alone is needed.
+    pub(super) async fn read_before_lock(&mut self, request: Request<'_>) -> Option<Option<Seen>> {
+        if self.may_postpone(request) { Box::pin(self.read_ahead(request.key)).await } else { None }
+    }
+
+    /// LA4. A transaction with very many locks takes no more of these, as for its claims (X10).
+    pub(super) async fn postpone(&mut self, Request { key, mode, .. }: Request<'_>) -> Result<(), Error> {
+        if self.postponed.keys.len() >= KEYS_MAX {
+            Box::pin(self.request_postponed()).await?;
+        }
+        if !self.locks.would_escalate(&self.cx, key) && self.locks.assume(key, mode) {
+            self.postponed.keys.push(key.to_vec());
+        }
+        Ok(())
+    }
+
+    /// Requests each in the mode that the transaction has in it now.
+    pub(super) async fn request_postponed(&mut self) -> Result<(), Error> {
+        let mut keys = std::mem::take(&mut self.postponed.keys);
+        if bank::has("postponed-locks-are-not-taken") {
+            return Ok(());
+        }
+        keys.sort_unstable_by(|a, b| (self.locks.granted(a), a).cmp(&(self.locks.granted(b), b)));
+        keys.dedup();
+        let (coordinator, id, ts) = (&self.cx.coordinator, self.cx.id, self.snapshot.ts());
+        let mut changed = Vec::new();
+        for mut rest in keys.chunk_by(|a, b| self.locks.granted(a) == self.locks.granted(b)) {
+            while let Some((first, mode)) = rest.first().and_then(|key| Some((key, self.locks.granted(key)?)))
+            {
+                let shard = coordinator.client.route_key(first);
+                let some = &rest[..rest.iter().take_while(|key| shard.contains(key)).count().max(1)];
+                let mut granted =
+                    coordinator.client.lock_many(id, some, mode, ts, false).await.unwrap_or_default();
+                if granted.is_empty() {
+                    let lock = |wait: Duration| coordinator.client.lock(id, first, mode, ts, wait);
+                    let locked = coordinator.lock_attempts(self.cx.options.lock_wait_max, lock).await;
+                    granted.push(locked.map_err(not_committed)?);
+                }
+                let waited = rest
+                    .iter()
+                    .zip(&granted)
+                    .filter(|(_, locked)| locked.waited && mode > LockMode::KeyShare);
+                changed.extend(waited.map(|(key, _)| ReadSpan { range: KeyRange::point(key), seen: ts }));
+                rest = &rest[granted.len().min(rest.len())..];
+            }
+        }
+        let Some(first) = changed.first() else { return Ok(()) };
+        // COMMIT would fail too, only later.
+        self.locks.contended = Some(first.range.start.clone());
+        coordinator.validate(id, changed, self.cx.present().0).await.map_err(not_committed)
+    }
+}
