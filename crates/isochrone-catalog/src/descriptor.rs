@@ -58,6 +58,8 @@ pub struct ColumnDescriptor {
     pub default: Option<String>,
     /// What rows written before the column existed read as (ADD COLUMN .. DEFAULT constant).
     pub missing: Option<Datum>,
+    /// Its type was changed without a rewrite, so rows may hold values of the earlier one.
+    pub is_relabeled: bool,
     /// Not shown by `*` and not insertable (the row id).
     pub hidden: bool,
     /// GENERATED.
@@ -97,6 +99,11 @@ pub enum Generated {
 }
 
 impl ColumnDescriptor {
+    /// What gives its stored values their present type, if they may have another.
+    pub fn relabel(&self) -> Option<isochrone_types::row::Relabel> {
+        isochrone_types::row::Relabel::to(self.ty).filter(|_| self.is_relabeled)
+    }
+
     /// A visible column without constraints or a default.
     pub fn new(id: u32, name: String, ty: Type) -> ColumnDescriptor {
         ColumnDescriptor {
@@ -107,6 +114,7 @@ impl ColumnDescriptor {
             not_null: false,
             default: None,
             missing: None,
+            is_relabeled: false,
             hidden: false,
             generated: Generated::Never,
             collation: None,
@@ -161,8 +169,10 @@ pub struct IndexDescriptor {
     pub sort_keys: Option<SortKeys>,
     /// WHERE, as SQL text: other rows have no entry.
     pub predicate: Option<String>,
-    /// Column ids of INCLUDE. Entries do not hold them: they are read from the row.
+    /// Column ids of INCLUDE.
     pub include: Vec<u32>,
+    /// Its entries hold those ([`isochrone_base::entry`]). Otherwise they are read from the row.
+    pub stores_included: bool,
     /// NULLS NOT DISTINCT.
     pub nulls_equal: bool,
     /// USING.
@@ -205,6 +215,11 @@ pub struct KeyOptions {
 }
 
 impl IndexDescriptor {
+    /// Do its entries hold this column beside their keys?
+    pub fn stores(&self, column: u32) -> bool {
+        self.stores_included && self.include.contains(&column)
+    }
+
     /// Is it the PRIMARY KEY, as users see it?
     pub fn is_primary(&self) -> bool {
         self.constraint && self.id == 0 || self.primary

@@ -11,18 +11,21 @@ use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::KEY_BYTES_MAX;
-use isochrone_base::version::CATALOG;
-use isochrone_base::{Key, KeyRange, Value};
+use isochrone_base::version::{CATALOG, JSONB_DIRECTORIES};
+use isochrone_base::{Key, KeyRange, Value, entry};
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
 use isochrone_types::fit::{Misfit, misfit};
 use isochrone_types::key::decode_key;
-use isochrone_types::row::{append_column, decode_row, encode_row};
+use isochrone_types::row::{
+    Relabel, append_column, decode_row, encode_row, encode_row_with, encode_with_directory,
+};
 use isochrone_types::search::text_search::TSQUERY;
 use isochrone_types::text::to_text;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, upgrade};
 
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use crate::relation::CatalogView;
 
 /// A row of up to so many bytes is encoded without growing its buffer, and then copied to one of its size.
 const SMALL_ROW_BYTES: usize = 512;
@@ -106,6 +109,9 @@ pub struct RowCodec {
     stored: Vec<(u32, usize)>,
     /// What absent columns read as.
     absent: Vec<Datum>,
+    /// See [`ColumnDescriptor::relabel`], by position.
+    relabels: Vec<(usize, Relabel)>,
+    has_directories: bool,
 }
 
 impl RowCodec {
@@ -122,8 +128,22 @@ impl RowCodec {
             key,
             stored,
             absent: table.columns.iter().map(|c| c.missing.clone().unwrap_or_default()).collect(),
+            relabels: table
+                .columns
+                .iter()
+                .enumerate()
+                .filter_map(|(at, c)| Some((at, c.relabel()?)))
+                .collect(),
+            has_directories: false,
             table: table.clone(),
         })
+    }
+
+    /// The same with the newest forms of values that this cluster can store.
+    pub fn for_writes(table: &Arc<TableDescriptor>, catalog: &dyn CatalogView) -> Result<RowCodec, Error> {
+        let has_directories =
+            catalog.names().is_some_and(|names| names.db.store().has_version(JSONB_DIRECTORIES));
+        Ok(RowCodec { has_directories, ..RowCodec::new(table)? })
     }
 
     /// The table.
@@ -150,7 +170,7 @@ impl RowCodec {
 
     /// The key of the row that an index entry with this value leads to.
     pub fn key_of_entry(&self, value: &[u8]) -> Key {
-        [&self.prefix, value].concat()
+        entry::row_key(&self.prefix, value)
     }
 
     /// The value of a row. 42804 when a column holds what is none of its type (ROW3).
@@ -176,7 +196,10 @@ impl RowCodec {
     fn encode(&self, row: &[Datum], stamp: &Datum) -> Value {
         let columns: Vec<(u32, &Datum)> = self.stored.iter().map(|(id, at)| (*id, &row[*at])).collect();
         let mut out = Vec::with_capacity(SMALL_ROW_BYTES);
-        encode_row(&columns, &mut out);
+        match self.has_directories {
+            true => encode_row_with(&columns, encode_with_directory, &mut out),
+            false => encode_row(&columns, &mut out),
+        }
         if !stamp.is_null() && columns.last().is_none_or(|(id, _)| *id < crate::stamp::COLUMN) {
             append_column(crate::stamp::COLUMN, stamp, &mut out);
         }
@@ -199,6 +222,7 @@ impl RowCodec {
             row[*at] = decode_key(&self.table.primary.stored_type(n, *ty), *descending, &mut rest)?;
         }
         decode_row(value, &self.stored, &mut row)?;
+        self.relabels.iter().for_each(|(at, relabel)| relabel.apply(&mut row[*at]));
         Ok(row)
     }
 }

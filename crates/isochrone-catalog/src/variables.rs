@@ -159,8 +159,8 @@ pub struct Transition {
     pub name: String,
     /// The columns of the trigger's table.
     pub columns: Vec<ColumnDescriptor>,
-    /// The rows that the statement changed.
-    pub rows: Arc<Vec<Vec<Datum>>>,
+    /// The rows that the statement changed, if any. The executor reads them as it goes.
+    pub rows: Option<Arc<isochrone_types::spill::RowStore>>,
 }
 
 impl VirtualTable for Transition {
@@ -176,15 +176,7 @@ impl VirtualTable for Transition {
         &self.columns
     }
 
-    fn rows<'a>(&'a self, context: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>> {
-        Box::pin(async move {
-            Ok(self
-                .rows
-                .iter()
-                .map(|row| {
-                    context.columns.iter().map(|at| row.get(*at).cloned().unwrap_or_default()).collect()
-                })
-                .collect())
-        })
+    fn rows<'a>(&'a self, _: VirtualContext<'a>) -> BoxFuture<'a, Result<Vec<Vec<Datum>>, Error>> {
+        Box::pin(async { Err(Error::internal("a transition table is not read at once")) })
     }
 }

@@ -18,6 +18,11 @@ use crate::DdlContext;
 use crate::types::lock_users;
 
 impl DdlContext<'_> {
+    /// May the entries of a new index hold its INCLUDE columns?
+    pub(crate) fn can_store_included(&self) -> bool {
+        self.store().has_version(isochrone_base::version::INCLUDED_COLUMNS)
+    }
+
     /// Refuses `what` unless the cluster has this version.
     pub(crate) fn require_version(&self, version: u32, what: &str) -> Result<(), Error> {
         upgrade::require(&**self.store(), version, what)

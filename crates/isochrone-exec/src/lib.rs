@@ -24,7 +24,8 @@
 //!   OP4  A statement that never waits lets others have the thread every few milliseconds: cancel requests, other
 //!        clients and the node's background tasks must not wait for its end ([`Exec::pause`], [`isochrone_sched`]).
 //!   OP5  Once the statement holds half of its share, a sort, grouping, DISTINCT or hash join that holds a sixteenth goes on in temporary
-//!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on.
+//!        files ([`Exec::keep`]). It gives the same rows, and keeps every order that its plan counts on. Rows that are only kept
+//!        for later lie in a [`isochrone_types::spill::RowStore`], which spills by itself.
 //!   OP6  An operator gives no more rows than are asked of it, and has no side effects for others (`demand`).
 //!        Sorts, groupings, windows and the built side of a join still read their whole input.
 
@@ -55,7 +56,7 @@ use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::{BoxFuture, KvStore, Lock};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::expr::{Expr, Kind, SubKind};
-use isochrone_plan::node::{ApplyItem, Exprs, Node, Reserve};
+use isochrone_plan::node::{ApplyItem, Exprs, Reserve};
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, SubAnswer, eval};
 use isochrone_plan::{NodeStats, Plan, PlanKind};
 use isochrone_sched::{Activity, Wait};
@@ -425,7 +426,8 @@ enum Progress {
     /// It has: how many rows it changed, and what RETURNING gives.
     Changed {
         rows: u64,
-        returning: std::collections::VecDeque<Batch>,
+        returning: writes::dml::Returned,
+        at: usize,
     },
 }
 
@@ -528,12 +530,13 @@ impl Cursor {
                 };
                 op.next(node, &mut exec).await?.map(|b| b.select(slots))
             }
-            Progress::Changed { returning, .. } => returning.pop_front(),
+            Progress::Changed { returning, at, .. } => returning.next(at)?,
             Progress::Waiting => {
                 exec.state.demand = operators::demand::ALL;
                 let (rows, mut returning) = writes::changes::run(&plan, &mut exec).await?;
-                let first = returning.pop_front();
-                self.progress = Progress::Changed { rows, returning };
+                let mut at = 0;
+                let first = returning.next(&mut at)?;
+                self.progress = Progress::Changed { rows, returning, at };
                 first
             }
         };
@@ -628,15 +631,4 @@ pub async fn run_to_sink(
         return Ok(outcome);
     }
     Cursor::new(plan.clone(), params, context.activity.account()).run_to_sink(context, sink, 0).await
-}
-
-/// Collects the rows of a node, charged.
-pub(crate) async fn collect(node: &Node, exec: &mut Exec<'_>) -> Result<Vec<Batch>, Error> {
-    let mut op = Op::new(node);
-    let mut out = Vec::new();
-    while let Some(b) = op.next(node, exec).await? {
-        exec.state.charge(b.memory_bytes())?;
-        out.push(b);
-    }
-    Ok(out)
 }

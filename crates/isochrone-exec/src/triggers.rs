@@ -14,6 +14,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::extensions::BuiltInTrigger;
 use isochrone_catalog::routines::{Event, Timing, Trigger};
 use isochrone_plan::table::TableWriter;
+use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
@@ -178,18 +179,23 @@ impl Change<'_> {
             x.queue().stage_firing(firing);
         }
         capture((oid, self.event), rows, x)?;
-        x.state.queue.as_mut().map_or(Ok(()), |queue| queue.push_staged())
+        let new = x.row_stores();
+        x.state.queue.as_mut().map_or(Ok(()), |queue| queue.push_staged(&new))
     }
 }
 
 /// Adds rows to the transition tables that a table's triggers want.
 pub(crate) fn capture((oid, event): Subject, rows: Rows<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
     for (side, row) in rows.into_iter().enumerate() {
-        let mut triggers = x.plan.triggers.get(&oid).into_iter().flatten().map(|t| &t.0.trigger);
+        let mut triggers = x.plan.triggers.get(&oid).into_iter().flatten().map(|t| &*t.0);
         if let Some(row) = row
-            && triggers.any(|t| t.is_on(event) && t.transitions[side].is_some())
+            && let Some(BoundTrigger { table, .. }) =
+                triggers.find(|t| t.trigger.is_on(event) && t.trigger.transitions[side].is_some())
         {
-            x.queue().capture((oid, event), side, row)?;
+            let new = x.row_stores();
+            // Of two changes of one table, only one may have the column for `xmin`.
+            let values = row.iter().cloned().chain(std::iter::repeat(Datum::Null)).take(table.columns.len());
+            x.queue().capture((oid, event), side, values, &new)?;
         }
     }
     Ok(())

@@ -10,7 +10,6 @@ mod vector;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
@@ -157,7 +156,7 @@ impl Check<'_> {
             && let Some(entries) = self.page(txn, &mut index).await?
         {
             for (entry, primary) in entries {
-                let key = [&index_prefix(self.rows.table().table_id, 0), &primary[..]].concat();
+                let key = self.rows.key_of_entry(&primary);
                 match txn.get(&key, Lock::None).await.map_err(kv_error)? {
                     None => self.report("entry without a row", &key, &entry, out),
                     Some(row) if self.entries(&key, &row)?.any(|e| e.0[..] == entry[..]) => {}

@@ -23,7 +23,9 @@ fn to_stream(datum: &Datum, binary: bool, settings: &Settings) -> Option<Bytes> 
     let as_is = |text: &str| large(text.len()) && !settings.client_encoding.converts();
     let shared: Arc<[u8]> = match datum {
         Datum::Text(s) | Datum::Json(s) if as_is(s) => s.clone().into(),
-        Datum::Jsonb(s) if !binary && as_is(s) => s.clone().into(),
+        Datum::Jsonb(value) if !binary && as_is(value) => {
+            return Some(Bytes::from_owner(Arc::<[u8]>::from(value.shared())).slice(..value.len()));
+        }
         Datum::Bytes(b) if binary && large(b.len()) => b.clone(),
         _ => return None,
     };

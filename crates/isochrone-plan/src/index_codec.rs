@@ -2,15 +2,16 @@
 
 mod vector;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::keyspace::index_prefix;
-use isochrone_base::{Key, KeyRange, Value};
+use isochrone_base::{Key, KeyRange, Value, entry};
 use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, check_length, damage, refused, unique_violation};
 use isochrone_types::fit::{Misfit, misfit};
+use isochrone_types::row::encode_row;
 use isochrone_types::search::inverted::{Layout, Lookup, Probe, Query, Strategy};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, Type};
@@ -47,6 +48,8 @@ pub struct IndexCodec {
     prefix: Key,
     keys: Vec<(KeySource, Type, bool)>,
     predicate: Option<Formula>,
+    /// The columns that its entries hold beside their keys: id and position, by id.
+    included: BTreeMap<u32, usize>,
     /// Of an inverted index.
     layout: Option<Layout>,
 }
@@ -73,6 +76,12 @@ impl IndexCodec {
             table: table.clone(),
             at,
             prefix: index_prefix(table.table_id, index.id),
+            included: index
+                .include
+                .iter()
+                .filter(|id| index.stores(**id))
+                .filter_map(|id| Some((*id, table.position(*id)?)))
+                .collect(),
             layout: index.method.is_inverted().then(|| table.layout(index)),
             keys: index.columns.iter().enumerate().map(key).collect::<Result<_, _>>()?,
             predicate: index
@@ -89,7 +98,9 @@ impl IndexCodec {
             KeySource::Column(at) => BTreeSet::from([*at]),
             KeySource::Computed(formula) => formula.reads(),
         });
-        keys.chain(self.predicate.iter().flat_map(Formula::reads)).collect()
+        keys.chain(self.predicate.iter().flat_map(Formula::reads))
+            .chain(self.included.values().copied())
+            .collect()
     }
 
     /// The index.
@@ -192,12 +203,19 @@ impl IndexCodec {
         }
         let columns_end = key.len();
         rows.key_suffix(row, &mut key)?;
-        let primary = Value::copy_from_slice(&key[columns_end..]);
+        let primary = &key[columns_end..];
+        let value = if self.included.is_empty() {
+            Value::copy_from_slice(primary)
+        } else {
+            let mut included = Vec::new();
+            encode_row(&Vec::from_iter(self.included.iter().map(|(id, at)| (*id, &row[*at]))), &mut included);
+            entry::with_included(&included, primary).into()
+        };
         if unique {
             key.truncate(columns_end);
         }
         check_length(&key, &index.name)?;
-        Ok((key, primary, unique))
+        Ok((key, value, unique))
     }
 
     /// 23505 for a row whose entry another row has. `creating`: the index is being made.

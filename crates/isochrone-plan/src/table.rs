@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_base::entry;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, ROW_ID, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
@@ -10,7 +11,7 @@ use isochrone_catalog::rows::{RowCodec, key_loses};
 use isochrone_kv::Columns;
 use isochrone_types::key::decode_key;
 use isochrone_types::pushdown::Column;
-use isochrone_types::row::{column_set, decode_row_or, is_storable};
+use isochrone_types::row::{Relabel, column_set, decode_row_or, is_storable};
 use isochrone_types::{Datum, Error, Type};
 
 use crate::Cascade;
@@ -41,6 +42,8 @@ pub struct TableReader {
     entry: Vec<KeyColumn>,
     wanted: Vec<(u32, usize)>,
     absent: Vec<Datum>,
+    /// By slot.
+    relabels: Vec<(usize, Relabel)>,
     covering: bool,
 }
 
@@ -94,6 +97,10 @@ impl TableReader {
             }
         }
         wanted.sort_unstable();
+        let stored = column_set(wanted.iter().map(|(id, _)| *id));
+        wanted.retain(|(id, _)| !covering || descriptor.stores(*id));
+        let relabels =
+            wanted.iter().filter_map(|(id, to)| Some((*to, table.column(*id)?.relabel()?))).collect();
         let primary_prefix = index_prefix(table.table_id, 0);
         Ok(TableReader {
             prefix_len: primary_prefix.len(),
@@ -102,7 +109,8 @@ impl TableReader {
             key_types: own.iter().chain(&primary).map(|(t, d, _)| (*t, *d)).collect(),
             key: until_last(if covering { own } else { primary.clone() }),
             entry: if covering { until_last(primary) } else { Vec::new() },
-            stored: column_set(wanted.iter().map(|(id, _)| *id)),
+            stored,
+            relabels,
             wanted,
             absent: columns.iter().map(|p| table.columns[*p].missing.clone().unwrap_or_default()).collect(),
             covering,
@@ -137,9 +145,14 @@ impl TableReader {
                 let last = key.iter().position(|(.., to)| *to == Some(slot))?;
                 Some(key[..=last].iter().map(|(ty, desc, _)| (*ty, *desc)).collect())
             };
-            match self.wanted.iter().find(|(_, to)| *to == slot && !self.covering) {
-                Some((id, _)) => is_storable(absent).then(|| Column::Stored(*id, absent.clone())),
-                None => parts(&self.key).map(Column::Key).or_else(|| parts(&self.entry).map(Column::Entry)),
+            let Some((id, _)) = self.wanted.iter().find(|(_, to)| *to == slot) else {
+                return parts(&self.key).map(Column::Key).or_else(|| parts(&self.entry).map(Column::Entry));
+            };
+            let absent = (is_storable(absent) && !self.covering).then(|| absent.clone())?;
+            match self.relabels.iter().find(|(to, _)| *to == slot) {
+                None => Some(Column::Stored(*id, absent)),
+                Some((_, Relabel::Inet)) => None,
+                Some((_, to)) => Some(Column::Relabeled(*id, absent, *to == Relabel::Timestamptz)),
             }
         };
         self.absent.iter().enumerate().map(place).collect()
@@ -172,16 +185,20 @@ impl TableReader {
                 }
             }
         }
+        let mut columns = value;
         if self.covering {
-            let mut rest = value;
+            let mut rest;
+            (columns, rest) = entry::split(value);
             for (ty, desc, to) in &self.entry {
                 let d = decode_key(ty, *desc, &mut rest)?;
                 if let Some(to) = to {
                     row[*to] = d;
                 }
             }
-        } else if !self.wanted.is_empty() {
-            decode_row_or(value, &self.wanted, row, &self.absent)?;
+        }
+        if !self.wanted.is_empty() {
+            decode_row_or(columns, &self.wanted, row, &self.absent)?;
+            self.relabels.iter().for_each(|(to, relabel)| relabel.apply(&mut row[*to]));
         }
         Ok(())
     }
@@ -229,7 +246,7 @@ impl TableWriter {
             }
         }
         Ok(TableWriter {
-            rows: RowCodec::new(table)?,
+            rows: RowCodec::for_writes(table, catalog)?,
             indexes: (0..table.indexes.len())
                 .map(|at| IndexCodec::new(table, at, catalog))
                 .collect::<Result<_, _>>()?,

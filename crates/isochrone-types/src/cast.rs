@@ -329,7 +329,7 @@ pub fn cast(
             crate::containers::range::of(*to, r.spans.clone())
         }
         (Datum::Json(s), Type::Jsonb) => parse_text(to, s, settings)?,
-        (Datum::Jsonb(s), Type::Json) => Datum::Json(s.clone()),
+        (Datum::Jsonb(s), Type::Json) => Datum::Json((**s).into()),
         (Datum::Jsonb(s), t) if t == Type::Bool || number_rank(t).is_some() => {
             match (Kind::of(s), t == Type::Bool) {
                 (Kind::Boolean, true) => Datum::Bool(&**s == "true"),

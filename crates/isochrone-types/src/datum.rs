@@ -5,6 +5,7 @@
 //! equal value are equal whatever their scale, intervals compare by their length with months of 30 days.
 
 use crate::containers::array::Array;
+use crate::containers::json::binary::Jsonb;
 use crate::scalars::numeric::Numeric;
 use crate::scalars::packed::Packed;
 use crate::strings::unicode;
@@ -85,8 +86,8 @@ pub enum Datum {
     Array(Arc<Array>),
     /// json: valid JSON, as it was written
     Json(Arc<str>),
-    /// jsonb: in the canonical form of [`crate::containers::json`]
-    Jsonb(Arc<str>),
+    /// jsonb
+    Jsonb(Jsonb),
     /// citext
     Citext(Arc<str>),
     /// timetz: as time, and the seconds that its zone lies east of Greenwich
@@ -175,6 +176,16 @@ impl Datum {
         }
     }
 
+    /// The text of a json or jsonb.
+    #[inline]
+    pub fn as_json(&self) -> Option<&str> {
+        match self {
+            Datum::Json(s) => Some(s),
+            Datum::Jsonb(value) => Some(value),
+            _ => None,
+        }
+    }
+
     /// The bytes of a bytea.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
@@ -223,12 +234,8 @@ impl Datum {
     #[inline]
     pub fn extent(&self) -> usize {
         match self {
-            Datum::Text(s)
-            | Datum::Bpchar(s)
-            | Datum::Citext(s)
-            | Datum::Json(s)
-            | Datum::Jsonb(s)
-            | Datum::Bits(s) => s.len(),
+            Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Bits(s) => s.len(),
+            Datum::Jsonb(value) => value.stored().len(),
             Datum::Bytes(b) | Datum::Packed(_, b) => b.len(),
             Datum::Array(a) => a.bytes,
             Datum::Record(r) => r.bytes,
@@ -242,12 +249,10 @@ impl Datum {
     pub fn memory_bytes(&self) -> usize {
         size_of::<Datum>()
             + match self {
-                Datum::Text(s)
-                | Datum::Bpchar(s)
-                | Datum::Citext(s)
-                | Datum::Json(s)
-                | Datum::Jsonb(s)
-                | Datum::Bits(s) => s.len() + 16,
+                Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Bits(s) => {
+                    s.len() + 16
+                }
+                Datum::Jsonb(value) => value.stored().len() + 16,
                 Datum::Bytes(b) | Datum::Packed(_, b) => b.len() + 16,
                 Datum::Numeric(n) => n.heap_bytes(),
                 Datum::Array(a) => size_of::<Array>() + 32 + a.bytes,
@@ -396,8 +401,8 @@ fn is_written_alike(pair: (&Datum, &Datum)) -> bool {
         (Datum::Interval(x), Datum::Interval(y)) => (x.months, x.days) == (y.months, y.days),
         (Datum::Text(x), Datum::Text(y))
         | (Datum::Bpchar(x), Datum::Bpchar(y))
-        | (Datum::Citext(x), Datum::Citext(y))
-        | (Datum::Jsonb(x), Datum::Jsonb(y)) => x == y,
+        | (Datum::Citext(x), Datum::Citext(y)) => x == y,
+        (Datum::Jsonb(x), Datum::Jsonb(y)) => x == y,
         (Datum::Array(x), Datum::Array(y)) => x.items.iter().zip(&y.items).all(is_written_alike),
         (Datum::Record(x), Datum::Record(y)) => x.values().iter().zip(y.values()).all(is_written_alike),
         (Datum::Ranges(x), Datum::Ranges(y)) => {

@@ -54,6 +54,7 @@ pub mod row;
 pub mod scalars;
 pub mod search;
 pub mod settings;
+pub mod spill;
 pub mod store_error;
 pub mod strings;
 pub mod text;

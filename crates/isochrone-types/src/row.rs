@@ -7,6 +7,7 @@
 //! Failure: bytes that are no row are XX001; nothing panics and no length is believed before it is checked.
 
 use crate::containers::array::Dimension;
+use crate::containers::json::binary::Jsonb;
 use crate::error::{Error, Result};
 use crate::{Array, Datum, Interval, Numeric, Type};
 use isochrone_base::codec::DecodeError;
@@ -138,6 +139,40 @@ pub fn encode_value(d: &Datum, out: &mut Vec<u8>) {
     }
 }
 
+/// A type whose values can stand in the bytes of another, which its column had before.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Relabel {
+    /// From `timestamptz`, in UTC.
+    Timestamp,
+    /// From `timestamp`, in UTC.
+    Timestamptz,
+    /// From `cidr`.
+    Inet,
+}
+
+impl Relabel {
+    /// For a column that has this type now.
+    pub fn to(ty: Type) -> Option<Relabel> {
+        match ty {
+            Type::Timestamp(_) => Some(Relabel::Timestamp),
+            Type::Timestamptz(_) => Some(Relabel::Timestamptz),
+            Type::Inet => Some(Relabel::Inet),
+            _ => None,
+        }
+    }
+
+    /// Gives a stored value this type.
+    #[inline]
+    pub fn apply(self, value: &mut Datum) {
+        match (self, &mut *value) {
+            (Relabel::Timestamp, Datum::Timestamptz(micros)) => *value = Datum::Timestamp(*micros),
+            (Relabel::Timestamptz, Datum::Timestamp(micros)) => *value = Datum::Timestamptz(*micros),
+            (Relabel::Inet, Datum::Inet(address)) => address.cidr = false,
+            _ => {}
+        }
+    }
+}
+
 /// Does [`decode_value`] give it back as it is? Every value of a column's type is stored, but a row value loses the names of its fields.
 #[inline]
 pub fn is_storable(d: &Datum) -> bool {
@@ -153,11 +188,27 @@ pub fn is_storable(d: &Datum) -> bool {
 /// Appends a row: columns by strictly ascending id. NULLs may be stored (so that a column that was added later with a
 /// default, and is absent, can be told from NULL).
 pub fn encode_row(columns: &[(u32, &Datum)], out: &mut Vec<u8>) {
+    encode_row_with(columns, encode_value, out);
+}
+
+/// As [`encode_value`], but a `jsonb` keeps its directory ([`isochrone_base::version::JSONB_DIRECTORIES`]).
+#[inline]
+pub fn encode_with_directory(d: &Datum, out: &mut Vec<u8>) {
+    match d {
+        Datum::Jsonb(value) => put_bytes(out, tag::JSONB, value.stored().as_bytes()),
+        _ => encode_value(d, out),
+    }
+}
+
+/// As [`encode_row`], with this encoding of values.
+#[inline]
+pub fn encode_row_with(columns: &[(u32, &Datum)], encode: impl Fn(&Datum, &mut Vec<u8>), out: &mut Vec<u8>) {
     debug_assert!(columns.is_sorted_by(|a, b| a.0 < b.0), "columns are encoded by ascending id");
     let is_partial = columns.iter().any(|(_, datum)| matches!(datum, Datum::Omitted));
     out.push(if is_partial { PARTIAL } else { WHOLE });
     for (id, datum) in columns {
-        append_column(*id, datum, out);
+        put_varint(out, (*id).into());
+        encode(datum, out);
     }
 }
 
@@ -255,7 +306,7 @@ pub fn decode_value(input: &mut &[u8]) -> Result<Datum> {
         }),
         tag::UUID => Datum::Uuid(take_array(input)?),
         tag::JSON => Datum::Json(take_str(input)?.into()),
-        tag::JSONB => Datum::Jsonb(take_str(input)?.into()),
+        tag::JSONB => Datum::Jsonb(Jsonb::from_stored(take_str(input)?)?),
         tag::CITEXT => Datum::Citext(take_str(input)?.into()),
         tag::AS_KEY..=tag::BINARY => take_typed(input, t)?,
         tag::OID => Datum::Oid(u32::from_le_bytes(take_array(input)?)),

@@ -328,9 +328,10 @@ pub fn write_text(datum: &Datum, ty: &Type, settings: &Settings, out: &mut Vec<u
             out.extend_from_slice(internal_char::shown(s).as_bytes())
         }
         Datum::Omitted => out.extend_from_slice(b"..."),
-        Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) | Datum::Jsonb(s) => {
+        Datum::Text(s) | Datum::Bpchar(s) | Datum::Citext(s) | Datum::Json(s) => {
             out.extend_from_slice(s.as_bytes())
         }
+        Datum::Jsonb(value) => out.extend_from_slice(value.as_bytes()),
         Datum::Bytes(b) => {
             let hex = settings.bytea_output == ByteaOutput::Hex;
             out.extend_from_slice(if hex { b"\\x" } else { b"" });

@@ -38,6 +38,10 @@ const SORT_KEYS: u8 = 120;
 const EXCLUSION: u8 = 115;
 /// Since cluster version [`isochrone_base::version::TOPICS`].
 const TOPIC: u8 = 130;
+/// Since cluster version [`isochrone_base::version::INCLUDED_COLUMNS`].
+const STORES_INCLUDED: u8 = 140;
+/// Since cluster version [`isochrone_base::version::RELABELED_COLUMNS`].
+const RELABELED: u8 = 141;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -91,6 +95,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     for (n, column) in table.columns.iter().enumerate() {
         record(DOMAIN, n, &|out| column.domain.into_iter().for_each(|ty| put_type(out, ty)));
         record(COLLATION, n, &|out| put_collation(out, column.collation.as_ref()));
+        record(RELABELED, n, &|out| put_flags(out, [column.is_relabeled]));
         record(COLUMN_TUNING, n, &|out| {
             let tuning = &column.tuning;
             put_ids(out, tuning.statistics.as_slice());
@@ -113,6 +118,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
                 put_pairs(out, &key.parameters);
             }
         });
+        record(STORES_INCLUDED, n, &|out| put_flags(out, [index.stores_included]));
         record(EXCLUSION, n, &|out| index.exclusion.iter().for_each(|operator| put_str(out, operator)));
         record(INDEX_PARAMETERS, n, &|out| put_pairs(out, &index.parameters));
         record(INDEX_TUNING, n, &|out| {
@@ -163,6 +169,10 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 column.comment = get_opt_str(r)?;
             }
             (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_collation(r)?,
+            (RELABELED, n) => [table.columns.get_mut(n).ok_or_else(misplaced)?.is_relabeled] = get_flags(r)?,
+            (STORES_INCLUDED, n @ 1..) => {
+                [table.indexes.get_mut(n - 1).ok_or_else(misplaced)?.stores_included] = get_flags(r)?
+            }
             (COLUMN_TUNING, n) => {
                 let tuning = &mut table.columns.get_mut(n).ok_or_else(misplaced)?.tuning;
                 tuning.statistics = get_ids(r)?.pop();

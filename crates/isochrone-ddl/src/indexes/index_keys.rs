@@ -42,6 +42,7 @@ pub(crate) fn describe(
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
         index.include.push(column(table, name)?.0);
+        index.stores_included = method.is_ordered() && ctx.can_store_included();
     }
     if let Some(predicate) = &create.predicate {
         index.predicate =

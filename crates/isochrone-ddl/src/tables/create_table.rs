@@ -344,7 +344,7 @@ pub(crate) fn make_index(
             let made = if key.primary {
                 made_name(&table.name, "", "pkey")
             } else {
-                made_name(&table.name, &[key.columns, key.include].concat().join("_"), "key")
+                made_name(&table.name, &[&key.columns[..], &key.include].concat().join("_"), "key")
             };
             ctx.catalog().free_name(
                 &table.schema,
@@ -358,6 +358,7 @@ pub(crate) fn make_index(
         unique: true,
         constraint: true,
         columns,
+        stores_included: !key.include.is_empty() && !key.primary && ctx.can_store_included(),
         include,
         nulls_equal: key.nulls_equal,
         deferrable: key.deferrable,

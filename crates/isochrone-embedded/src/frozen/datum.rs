@@ -81,13 +81,16 @@ pub enum Datum {
 shared_variants! {
     Datum: Null, Bool(a), Int2(a), Int4(a), Int8(a), Float4(a), Float8(a), Numeric(a), Text(a), Bpchar(a),
     Bytes(a), Date(a), Time(a), Timestamp(a), Timestamptz(a), Interval(a), Uuid(a), Oid(a), Json(a),
-    Jsonb(a), Citext(a), Timetz(a, b), Inet(a), Enum(a, b), Bits(a), Ranges(a),
+    Citext(a), Timetz(a, b), Inet(a), Enum(a, b), Bits(a), Ranges(a),
 }
 
 impl Datum {
     pub(crate) fn to_engine(&self) -> engine::Datum {
         self.clone().shared_to_engine().unwrap_or_else(|value| match value {
             Datum::Array(array) => array.to_engine(),
+            Datum::Jsonb(text) => {
+                engine::Datum::Jsonb(engine::containers::json::binary::Jsonb::from_unchecked(&text))
+            }
             Datum::Record(record) => record.to_engine(),
             Datum::Packed(kind, bytes) => engine::Datum::Packed(kind.to_engine(), bytes),
             _ => unreachable!("the other variants are shared"),
@@ -112,6 +115,7 @@ impl Datum {
             engine::Datum::Array(array) if Type::known(array.element).is_some() => {
                 Ok(Datum::Array(Array::from_engine(&array, settings)?.into()))
             }
+            engine::Datum::Jsonb(value) => Ok(Datum::Jsonb((*value).into())),
             engine::Datum::Record(record) => Ok(Datum::Record(Record::from_engine(record, settings)?.into())),
             engine::Datum::Packed(kind, bytes) if let Some(kind) = Packed::from_engine(kind) => {
                 Ok(Datum::Packed(kind, bytes))

@@ -16,7 +16,7 @@ use isochrone_catalog::descriptor::{IndexDescriptor, ReferentialAction, TableDes
 use isochrone_catalog::routines::Event;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_catalog::snapshot::index_oid;
-use isochrone_kv::{BoxFuture, Isolation, Lock};
+use isochrone_kv::{BatchRead, BoxFuture, Isolation, Lock};
 use isochrone_plan::Cascade;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::table::TableWriter;
@@ -30,6 +30,7 @@ use isochrone_types::{Datum, Error, fit};
 use crate::Exec;
 use crate::constraints::checks::{Checker, Checks};
 use crate::constraints::children::Children;
+use crate::constraints::claims::ANNOUNCED_KEYS_MAX;
 use crate::constraints::unique::UniqueKey;
 use crate::triggers::Change;
 use crate::triggers::queue::{Loss, Task};
@@ -397,7 +398,9 @@ async fn act(
     let indexes: Vec<usize> = (1..=writer.indexes.len()).collect();
     let names = link.child_at.iter().map(|at| &link.child.columns[*at].name);
     let set = Vec::from_iter(names.filter_map(|name| subject.table.position_of(name)));
-    for (lost, successor) in losses {
+    // How many of the next children have been announced.
+    let mut announced = 0usize;
+    for (n, (lost, successor)) in losses.iter().enumerate() {
         let deletes = successor.is_none() && link.key.on_delete == ReferentialAction::Cascade;
         let change = Change {
             writer,
@@ -406,13 +409,27 @@ async fn act(
         };
         let statement = Change { writer: subject, set: &set, ..change };
         statement.begin(x).await?;
-        for key in rows.remove(&lost).unwrap_or_default() {
+        let (mut children, lock) = (
+            rows.remove(lost).unwrap_or_default().into_iter(),
+            if deletes { Lock::Delete } else { Lock::Write },
+        );
+        while let Some(key) = children.next() {
             x.pause(1).await?;
+            if announced == 0 {
+                let later = losses[n + 1..].iter().filter_map(|(lost, _)| rows.get(lost)).flatten();
+                let keys =
+                    [&key].into_iter().chain(children.as_slice()).chain(later).take(ANNOUNCED_KEYS_MAX);
+                let keys = Vec::from_iter(keys.cloned());
+                announced = keys.len();
+                if announced > 1 {
+                    x.txn.announce(BatchRead::keys(keys, lock)).await;
+                }
+            }
+            announced -= 1;
             if writer.members.is_some() && x.state.noted.arrived.contains(&(link.parent.oid, key.clone())) {
                 continue;
             }
-            let lock = if deletes { Lock::Delete } else { Lock::Write };
-            let Some((key, old)) = lock_child(link, &lost, key, (&writer.rows, lock), x).await? else {
+            let Some((key, old)) = lock_child(link, lost, key, (&writer.rows, lock), x).await? else {
                 continue;
             };
             if deletes {

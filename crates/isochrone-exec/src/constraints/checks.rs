@@ -23,6 +23,7 @@ use isochrone_catalog::rows::{BATCH_ROWS, index_range};
 use isochrone_catalog::snapshot::index_oid;
 use isochrone_gateway::locks::Mode;
 use isochrone_kv::{BatchRead, Isolation, KvTxn, Lock, Page, Read, ScanOptions};
+use isochrone_plan::batch::LOOKUP_ROWS;
 use isochrone_plan::hierarchy::Members;
 use isochrone_plan::writes::exclusion::Exclusion;
 use isochrone_plan::writes::references::{Link, Side, Values, guard, weight};
@@ -43,6 +44,8 @@ const PAUSE_READS: usize = 256;
 const EARLY_KEYS: usize = if cfg!(test) { 100 } else { 32_768 };
 /// Parents that are locked together.
 const LOCK_KEYS: usize = 1_024;
+/// The children of a key that are read together with those of other keys.
+const FIRST_CHILDREN: usize = 64;
 /// What a list of deferred keys costs beside them, in bytes, about.
 const LIST_BYTES: usize = 400;
 
@@ -167,7 +170,7 @@ impl<'a> Checker<'a> {
             if keys.len() > 1 && self.txn.isolation() == Isolation::ReadCommitted {
                 self.txn.observe().await;
             }
-            let mut some = Vec::new();
+            let (mut wanted, mut some) = (Vec::new(), Vec::new());
             for values in keys.by_ref().take(LOCK_KEYS) {
                 self.pause(1).await?;
                 if let Some(partition) = link.partition(&values)? {
@@ -177,11 +180,23 @@ impl<'a> Checker<'a> {
                     missing.insert(values);
                     continue;
                 };
+                wanted.push((values, index, key));
+            }
+            let entries = wanted.iter().filter(|(_, index, _)| index.index_id != 0 && wanted.len() > 1);
+            let entries = Vec::from_iter(entries.map(|(.., key)| key.clone()));
+            if !entries.is_empty() {
+                self.txn.announce(BatchRead::keys(&entries, Lock::None)).await;
+            }
+            for (values, index, key) in wanted {
                 let row = match index.index_id {
                     0 => Some(key.clone()),
                     _ => self.txn.peek(&key).await.map_err(kv_error)?.map(|value| index.row(&key, &value)),
                 };
                 some.push((values, key, self.txn.read_ts(), row));
+            }
+            // There they are read again under the locks.
+            if !entries.is_empty() && self.txn.isolation() == Isolation::Serializable {
+                self.txn.announce(BatchRead::keys(entries, Lock::None)).await;
             }
             if some.len() > 1 {
                 let rows = Vec::from_iter(some.iter().filter_map(|(.., row)| row.clone()));
@@ -245,7 +260,7 @@ impl<'a> Checker<'a> {
             self.pause(1).await?;
             self.txn.begin_statement();
             let Some(columns) = self.txn.peek(key).await.map_err(kv_error)? else { break None };
-            let row = [&gone[..INDEX_PREFIX_BYTES], &columns].concat();
+            let row = isochrone_base::entry::row_key(&gone[..INDEX_PREFIX_BYTES], &columns);
             if row == last.0 {
                 break last.1.then(|| self.txn.read_ts());
             }
@@ -340,25 +355,57 @@ impl<'a> Checker<'a> {
     ) -> Result<(), Error> {
         self.txn.begin_statement();
         let Some(index) = &link.children else { return self.scan_children(link, keys, pin, visit).await };
-        for values in keys {
-            let Some(span) = index.prefix(values)?.map(|p| KeyRange::prefix(&p)) else { continue };
-            let (mut rest, mut since) = (Some(span.clone()), Timestamp::MAX);
-            while let Some(range) = rest {
-                let (page, ts) = self.page(&range, if pin { 1 } else { BATCH_ROWS }, true).await?;
-                since = since.min(ts);
-                self.pause(1 + page.rows.len()).await?;
-                for (key, value) in &page.rows {
-                    if visit(values, index.row(key, value))?.is_break() {
-                        return Ok(());
-                    }
-                }
-                rest = page.rest;
+        let mut keys = keys.iter();
+        while keys.len() > 0 {
+            let (mut some, mut spans) = (Vec::new(), Vec::new());
+            for values in keys.by_ref().take(LOOKUP_ROWS) {
+                let Some(prefix) = index.prefix(values)? else { continue };
+                some.push(values);
+                spans.push(KeyRange::prefix(&prefix));
             }
-            if pin {
-                self.txn.pin_since(span, since).map_err(kv_error)?;
+            let mut first_pages = self.read_ahead(&spans, if pin { 1 } else { FIRST_CHILDREN }).await?;
+            for (values, span) in some.into_iter().zip(spans) {
+                let (mut rest, mut since, mut first) =
+                    (Some(span.clone()), Timestamp::MAX, first_pages.next());
+                while let Some(range) = rest {
+                    let (page, ts) = match first.take() {
+                        Some(first) => first,
+                        None => self.page(&range, if pin { 1 } else { BATCH_ROWS }, true).await?,
+                    };
+                    since = since.min(ts);
+                    self.pause(1 + page.rows.len()).await?;
+                    for (key, value) in &page.rows {
+                        if visit(values, index.row(key, value))?.is_break() {
+                            return Ok(());
+                        }
+                    }
+                    rest = page.rest;
+                }
+                if pin {
+                    self.txn.pin_since(span, since).map_err(kv_error)?;
+                }
             }
         }
         Ok(())
+    }
+
+    /// Asks each shard once for the first children of several keys. At REPEATABLE READ it gives their pages, as
+    /// [`Checker::page`] would.
+    async fn read_ahead(
+        &mut self,
+        spans: &[KeyRange],
+        rows_max: usize,
+    ) -> Result<impl Iterator<Item = (Page, Timestamp)> + use<>, Error> {
+        let options = ScanOptions { reverse: false, rows_max };
+        let (mut pages, mut since) = (Vec::new(), Timestamp::MAX);
+        match self.txn.isolation() {
+            _ if spans.len() < 2 => {}
+            Isolation::RepeatableRead => {
+                (pages, since) = self.txn.scan_newest(spans, options).await.map_err(kv_error)?
+            }
+            _ => self.txn.announce(BatchRead::unlocked(&[], spans, options)).await,
+        }
+        Ok(pages.into_iter().map(move |page| (page, since)))
     }
 
     /// Without an index: one pass over the table for all keys. It is not validated; the marks are, from before it began.

@@ -1,14 +1,16 @@
 //! The scan of a virtual table. Its rows are made at once, and charged to the statement until they are handed on.
 
 use isochrone_catalog::relation::{VirtualContext, VirtualTable};
+use isochrone_catalog::variables::Transition;
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::expr::{Comparison, Expr, Kind, QuantOp};
-use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval, eval_true};
+use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval, eval_filter, eval_true};
 use isochrone_types::{Datum, Error};
 
 use crate::functions::large_objects::listing::Listing;
 use crate::functions::topics::scan::TopicScan;
 use crate::operators::past::PastRun;
+use crate::operators::stored;
 use crate::{BATCH_WORK, Exec};
 
 #[derive(Default)]
@@ -20,6 +22,8 @@ pub(crate) struct VirtualRun {
     large_objects: Option<Listing>,
     past: Option<Box<PastRun>>,
     topic: Option<Box<TopicScan>>,
+    /// The next row of a transition table.
+    at: usize,
 }
 
 impl VirtualRun {
@@ -48,6 +52,20 @@ impl VirtualRun {
             let scan =
                 self.topic.get_or_insert_with(|| Box::new(TopicScan::new(topic, columns, filter, &x.cx())));
             return Box::pin(scan.next(columns, filter, x)).await;
+        }
+        if let Some(Transition { rows, .. }) = (table as &dyn std::any::Any).downcast_ref() {
+            while let Some(rows) = rows
+                && let Some(mut batch) = stored::read(rows, &mut self.at, columns.iter().copied())?
+            {
+                x.pause(BATCH_WORK).await?;
+                if let Some(filter) = filter {
+                    batch.retain(&eval_filter(filter, &batch, &x.cx())?);
+                }
+                if !batch.is_empty() {
+                    return Ok(Some(batch));
+                }
+            }
+            return Ok(None);
         }
         let row_bytes = ROW_BYTES + columns.len() * size_of::<Datum>();
         let rows = match &mut self.rows {

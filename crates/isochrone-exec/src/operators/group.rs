@@ -1,6 +1,8 @@
 //! Grouping, by a hash table. When that does not fit, rows of further groups are sorted by the hash of their keys, and grouped a few at
-//! a time afterwards (OP5). The groups that are in memory stay there, so what they go on collecting must fit: lists, and the values
-//! of DISTINCT aggregates.
+//! a time afterwards (OP5). The groups that are in memory stay there, so what they go on collecting must fit, such as lists. The
+//! values of DISTINCT aggregates need not.
+
+mod distinct;
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -14,6 +16,7 @@ use isochrone_types::pushdown::Output;
 use isochrone_types::{AggState, Datum, Error, Interrupt};
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use self::distinct::PutOff;
 use crate::Exec;
 use crate::operators::fold::Folding;
 use crate::operators::pushdown::translate;
@@ -134,6 +137,8 @@ struct Groups<'p> {
     folded: FxHashMap<[usize; 2], Folding>,
     /// The arguments of the last row that those have yet to take in, since they may have to wait.
     unfolded: Vec<([usize; 2], Vec<Datum>)>,
+    /// Once there is no room, if an aggregate is DISTINCT.
+    put_off: Option<Box<PutOff>>,
 }
 
 impl<'p> Groups<'p> {
@@ -152,6 +157,7 @@ impl<'p> Groups<'p> {
             args,
             folded,
             unfolded,
+            put_off: None,
         }
     }
 
@@ -174,9 +180,29 @@ impl<'p> Groups<'p> {
         let has_room = x.keep(self.charged, bytes)?;
         if !has_room {
             x.state.charge(bytes)?;
+            if self.put_off.is_none() && self.aggregates.iter().any(|a| a.distinct) {
+                self.put_off = Some(Box::new(PutOff::new(self.aggregates)));
+            }
         }
         self.charged += bytes;
+        self.put_off.iter_mut().try_for_each(|put_off| put_off.flush(x))?;
         Ok(has_room)
+    }
+
+    /// Is it time for that?
+    #[inline]
+    fn must_pay(&self) -> bool {
+        self.unpaid + self.put_off.as_ref().map_or(0, |put_off| put_off.bytes) >= UNPAID_BYTES
+    }
+
+    /// Gives the DISTINCT aggregates the values that were put off.
+    async fn catch_up(&mut self, put_off: PutOff, x: &mut Exec<'_>) -> Result<(), Error> {
+        let update = |[at, i]: [usize; 2], args: &mut [Datum]| {
+            let (a, state) = (&self.aggregates[i], &mut self.all[at].states[i]);
+            remove_sort_keys(args);
+            state.update(&args[..a.args.len()])
+        };
+        put_off.drain(update, x).await
     }
 
     /// Adds a row to a group.
@@ -203,6 +229,10 @@ impl<'p> Groups<'p> {
             }
             if a.distinct {
                 if g.distinct[i].contains(args) {
+                    continue;
+                }
+                if let Some(put_off) = self.put_off.as_mut().filter(|_| !is_sorted(a) && a.fold.is_none()) {
+                    put_off.push([at, i], args);
                     continue;
                 }
                 self.unpaid += args.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
@@ -360,6 +390,9 @@ impl AggregateRun {
             let has_folds = aggregates.iter().any(|a| a.fold.is_some());
             let folded = if has_folds { Box::pin(groups.finish_folds(x)).await? } else { Vec::new() };
             groups.pay(x)?;
+            if let Some(put_off) = groups.put_off.take() {
+                Box::pin(groups.catch_up(*put_off, x)).await?;
+            }
             let charged = groups.charged;
             self.ready = Some((groups.finish(keys.len(), folded, x)?, charged));
         }
@@ -405,7 +438,7 @@ async fn read_input(
             if !set.is_empty() {
                 x.eval.settings.interrupt.check()?;
             }
-            if groups.unpaid >= UNPAID_BYTES && !groups.pay(x)? && !segments.is_mixed() {
+            if groups.must_pay() && !groups.pay(x)? && !segments.is_mixed() {
                 later.get_or_insert_with(|| (Sorter::by_last(width), Batch::empty(width)));
             }
             if let Some((sorter, rows)) = later.as_mut().filter(|(_, rows)| rows.len() >= BATCH_ROWS) {
@@ -468,7 +501,7 @@ async fn read_later(
                 later.put_back(&mut b, r);
                 return Ok(true);
             }
-            if groups.unpaid >= UNPAID_BYTES {
+            if groups.must_pay() {
                 groups.pay(x)?;
             }
             let key = (width..b.width() - 1).map(|column| b.get(column, r));

@@ -16,13 +16,13 @@ use crate::operators::function::FunctionRun;
 use crate::operators::group::AggregateRun;
 use crate::operators::join::JoinRun;
 use crate::operators::lookup::LookupRun;
-use crate::operators::memo;
 use crate::operators::pushdown::Pushdown;
 use crate::operators::repeat::{LateralRun, RecursiveRun};
 use crate::operators::scan::ScanRun;
 use crate::operators::sorter::SortRun;
 use crate::operators::spool::{self, HashLookupRun};
 use crate::operators::window::WindowRun;
+use crate::operators::{memo, prefetch};
 use crate::writes::row_locks;
 use crate::{BATCH_WORK, Exec};
 
@@ -373,6 +373,9 @@ impl Op {
                     item.leaves(&mut |leaf| if matches!(leaf, ApplyItem::Routine(call, ..) if call.routine.volatility == isochrone_types::Volatility::Volatile) { rows = 1; });
                 }
                 while done < rows && bytes < BATCH_BYTES {
+                    if rows > 1 {
+                        prefetch::for_items(items, (&b, done), x).await;
+                    }
                     let mut values = Vec::with_capacity(items.len());
                     for item in items {
                         // An item may use those before it.

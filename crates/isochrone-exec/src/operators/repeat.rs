@@ -9,6 +9,7 @@ use isochrone_types::Error;
 use crate::Exec;
 use crate::operators::distinct::Seen;
 use crate::operators::ops::Op;
+use crate::operators::prefetch;
 
 /// An operator that ends before the execution does, and the bytes that it and its inputs hold.
 pub(crate) struct Scoped {
@@ -64,6 +65,9 @@ impl LateralRun {
                 }
                 let Some(batch) = self.left.next(left, x).await? else { return Ok(None) };
                 (self.batch, self.row) = (batch, 0);
+            }
+            if self.right.is_none() {
+                prefetch::for_node(right, binds, (&self.batch, self.row), x).await;
             }
             for (outer, slot) in binds {
                 x.state.outers[*outer] = self.batch.get(*slot, self.row).clone();

@@ -1,6 +1,6 @@
 //! How batches of rows are written to the runs of [`isochrone_kv::sort`], and read back merged.
 //!
-//! Values come back exactly as they were. Those that have no stored form, such as row values, stay in memory and are charged.
+//! Values come back exactly as they were. What a block keeps in memory is charged ([`block`]).
 //!
 //! Failure: 53100 when the disk or the node's space for temporary files is full, 58030 for other errors of the file.
 
@@ -9,27 +9,22 @@ use std::sync::Arc;
 
 use isochrone_kv::sort::{self, Cursor, Run, Runs};
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_types::row::{decode_value, encode_value, is_storable};
+use isochrone_types::Error;
+use isochrone_types::spill::block::{self, BLOCK_BYTES};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error};
 
 use crate::Exec;
 use crate::operators::sorter::{SortKey, compare_rows};
 
-/// A block ends with the row that passes this, in bytes of memory.
-const BLOCK_BYTES: usize = 64 << 10;
-
 /// The part of a block that stays in memory.
 pub(crate) struct Header {
     rows: usize,
-    /// The values that are not in the file, by their number in the block.
-    kept: Vec<(usize, Datum)>,
+    values: block::Header,
 }
 
 impl Header {
     fn memory_bytes(&self) -> usize {
-        let kept: usize = self.kept.iter().map(|(_, value)| 8 + value.memory_bytes()).sum();
-        Run::<Header>::BLOCK_OVERHEAD_BYTES + kept
+        Run::<Header>::BLOCK_OVERHEAD_BYTES + self.values.memory_bytes()
     }
 }
 
@@ -49,22 +44,18 @@ pub(crate) fn write(
     let (mut rows, mut out, width) = (rows.peekable(), Vec::new(), batch.width());
     while rows.peek().is_some() {
         x.eval.settings.interrupt.check()?;
-        let (mut count, mut bytes, mut kept) = (0, 0, Vec::new());
+        let (mut count, mut bytes, mut values) = (0, 0, block::Header::default());
         while let Some(row) = rows.next_if(|_| bytes < BLOCK_BYTES) {
             for column in 0..width {
                 let value = batch.get(column, row);
                 bytes += value.memory_bytes();
-                match is_storable(value) {
-                    true => encode_value(value, &mut out),
-                    false => kept.push((count * width + column, value.clone())),
-                }
+                values.encode(value, &mut out);
             }
             count += 1;
         }
-        let header = Header { rows: count, kept };
+        let header = Header { rows: count, values };
         x.state.charge(header.memory_bytes())?;
-        x.state.spilled += out.len() as u64;
-        x.activity.tally().temp_bytes += out.len() as u64;
+        x.note_spilled(out.len() as u64);
         run.append(&out, header, bytes).map_err(kv_error)?;
         out.clear();
     }
@@ -73,14 +64,11 @@ pub(crate) fn write(
 
 /// Takes the next block.
 fn read(run: &mut Run<Header>, width: usize) -> Result<Option<Batch>, Error> {
-    let Some((bytes, Header { rows, kept })) = run.next_block().map_err(kv_error)? else { return Ok(None) };
-    let (mut input, mut kept) = (&bytes[..], kept.into_iter().peekable());
+    let Some((bytes, Header { rows, values })) = run.next_block().map_err(kv_error)? else { return Ok(None) };
+    let mut input = &bytes[..];
     let mut columns = Vec::from_iter((0..width).map(|_| Vec::with_capacity(rows)));
     for number in 0..rows * width {
-        columns[number % width].push(match kept.next_if(|(at, _)| *at == number) {
-            Some((_, value)) => value,
-            None => decode_value(&mut input)?,
-        });
+        columns[number % width].push(values.decode(&mut input)?);
     }
     Ok(Some(Batch::from_columns(columns, rows)))
 }

@@ -143,7 +143,7 @@ async fn announce_rows(scan: &Scan, runs: &[ScanRun], x: &mut Exec<'_>) {
 }
 
 fn primary_key(scan: &Scan, entry: &[u8]) -> Key {
-    [&scan.reader.primary_prefix, entry].concat()
+    isochrone_base::entry::row_key(&scan.reader.primary_prefix, entry)
 }
 
 /// Opens a scan for each of some rows of a batch. They share their first requests to the shards.

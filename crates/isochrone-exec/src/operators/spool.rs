@@ -2,7 +2,7 @@
 //!
 //! A spool reads its input only as far as some reader has asked, and lasts until the execution ends.
 //!
-//! Failure: a WITH query that does not fit is 53200. A hash table that does not fit is given up, and each later lookup
+//! The rows of a WITH query spill (OP5). A hash table that does not fit is given up, and each later lookup
 //! reads the input again. No lookup begins anew midway: rows that spill may come in another order the next time.
 
 use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
@@ -10,18 +10,23 @@ use isochrone_plan::expr::Expr;
 use isochrone_plan::node::Node;
 use isochrone_plan::scalar::eval::RowRef;
 use isochrone_syntax::stack::Tree;
+use isochrone_types::spill::RowStore;
 use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashMap;
 
 use crate::Exec;
 use crate::operators::ops::eval_all;
 use crate::operators::repeat::Scoped;
+use crate::operators::stored;
 
 /// The rows that a node has given so far.
 #[derive(Default)]
 pub(crate) struct Spool {
     /// `None` at its end.
     input: Option<Tree<Scoped>>,
+    /// Of a WITH query.
+    stored: Option<RowStore>,
+    /// Of a hash table.
     rows: Batch,
     /// Numbers of rows by their keys.
     index: FxHashMap<Vec<Datum>, Vec<u32>>,
@@ -83,12 +88,9 @@ fn enter(x: &mut Exec<'_>) -> usize {
     before
 }
 
-/// Makes these the rows of a WITH query. They are charged already.
-pub(crate) fn fill(source: &Node, rows: impl IntoIterator<Item = Batch>, x: &mut Exec<'_>) {
-    let mut spool = Spool::take(source, x);
-    spool.input = None;
-    rows.into_iter().for_each(|batch| spool.rows.append(batch));
-    x.state.spools.insert(source.id, spool);
+/// Makes these the rows of a WITH query.
+pub(crate) fn fill(source: &Node, stored: Option<RowStore>, x: &mut Exec<'_>) {
+    x.state.spools.insert(source.id, Box::new(Spool { stored, ..Spool::default() }));
 }
 
 /// Some slots of a WITH query's rows from `at` on, which is advanced.
@@ -99,18 +101,16 @@ pub(crate) async fn read(
     x: &mut Exec<'_>,
 ) -> Result<Option<Batch>, Error> {
     let (mut spool, before) = (Spool::take(source, x), enter(x));
-    if *at == spool.rows.len()
+    let mut rows = spool.stored.take().unwrap_or_else(|| x.row_store());
+    if *at == rows.len()
         && let Some(batch) = spool.pull(source, x).await?
     {
-        x.state.charge(batch.memory_bytes())?;
-        spool.rows.append(batch);
+        stored::push(&mut rows, batch, x)?;
     }
-    let rows = *at..spool.rows.len().min(*at + BATCH_ROWS);
-    *at = rows.end;
-    let columns = slots.iter().map(|s| spool.rows.column(*s)[rows.clone()].to_vec()).collect();
+    let batch = stored::read(spool.stored.insert(rows), at, slots.iter().copied());
     x.state.keep_since(before);
     x.state.spools.insert(source.id, spool);
-    Ok((!rows.is_empty()).then(|| Batch::from_columns(columns, rows.len())))
+    batch
 }
 
 /// One lookup in progress.

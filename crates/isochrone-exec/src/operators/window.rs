@@ -1,4 +1,4 @@
-//! Window functions. The input comes sorted; one partition at a time is kept and charged.
+//! Window functions. The input comes sorted; one partition at a time is kept, and may spill (OP5).
 //!
 //! A frame that grows costs one step a row. So does one that slides, for aggregates whose parts can be merged without
 //! changing the result. Others, and frames with EXCLUDE, are aggregated anew for each row.
@@ -12,6 +12,7 @@ use isochrone_plan::node::Node;
 use isochrone_plan::physical::window::{Window, WindowCall, WindowFunction};
 use isochrone_plan::scalar::eval::{RowRef, eval, eval_true};
 use isochrone_syntax::ast::Exclusion;
+use isochrone_types::spill::RowStore;
 use isochrone_types::{
     AggState, AggregateSpec, CastContext, Datum, Error, ResolvedFunction, SqlState, Type, cast, compare,
 };
@@ -26,15 +27,15 @@ pub(crate) struct WindowRun {
     /// Input, of which the rows from `unread` on are in no partition yet.
     batch: Batch,
     unread: usize,
-    partition: Partition,
+    /// From the first call on.
+    partition: Option<Partition>,
     calls: Vec<CallRun>,
-    /// Bytes of the partition and its calls.
+    /// Bytes of the partition's groups and of its calls.
     held: usize,
 }
 
-#[derive(Default)]
 struct Partition {
-    rows: Batch,
+    rows: RowStore,
     /// Where each group of peers begins, and where the last one ends.
     groups: Vec<usize>,
     /// The current row and its group.
@@ -52,8 +53,9 @@ struct CallRun {
     /// The aggregate of the rows in `covered`.
     running: Option<AggState>,
     covered: Range<usize>,
-    /// The same for a user's aggregate, and the bytes that are charged for it.
+    /// The same for a user's aggregate.
     folding: Folding,
+    /// Bytes of either.
     charged: usize,
     /// Aggregates of the last 1, 2, .. rows before `covered`.
     suffixes: Vec<AggState>,
@@ -67,7 +69,7 @@ impl WindowRun {
             input: Op::new(input),
             batch: Batch::default(),
             unread: 0,
-            partition: Partition::default(),
+            partition: None,
             calls: Vec::new(),
             held: 0,
         })
@@ -80,51 +82,56 @@ impl WindowRun {
         x: &mut Exec<'_>,
     ) -> Result<Option<Batch>, Error> {
         let (mut out, mut bytes) = (Batch::empty(input.cols.len() + window.calls.len()), 0);
+        let empty = || Partition { rows: x.row_store(), groups: Vec::new(), row: 0, group: 0 };
+        let mut partition = self.partition.take().unwrap_or_else(empty);
+        let (p, mut row) = (&mut partition, Vec::new());
         while out.len() < BATCH_ROWS && bytes < BATCH_BYTES {
-            if self.partition.row == self.partition.rows.len()
-                && !self.read_partition(input, window, x).await?
-            {
+            if p.row == p.rows.len() && !self.read_partition(p, input, window, x).await? {
                 break;
             }
             x.eval.settings.interrupt.check()?;
-            let p = &mut self.partition;
-            let mut row = p.rows.row(p.row);
+            p.rows.with_row(p.row, |values| row.extend_from_slice(values))?;
             for (run, call) in self.calls.iter_mut().zip(&window.calls) {
                 let WindowFunction::Defined(fold) = &call.function else {
                     row.push(run.value(call, window, p, x)?);
+                    run.charge_frame(call, x)?;
                     continue;
                 };
                 row.push(Box::pin(run.fold(fold, call, window, p, x)).await?);
             }
             bytes += row.iter().map(Datum::extent).sum::<usize>();
-            out.push_row(row);
+            out.push_row(row.drain(..));
             p.row += 1;
             p.group += usize::from(p.row == p.groups[p.group + 1]);
         }
+        self.partition = Some(partition);
         Ok((!out.is_empty()).then_some(out))
     }
 
     /// False at the end of the input.
     async fn read_partition(
         &mut self,
+        p: &mut Partition,
         input: &Node,
         window: &Window,
         x: &mut Exec<'_>,
     ) -> Result<bool, Error> {
-        self.partition = Partition { rows: Batch::empty(input.cols.len()), ..Partition::default() };
+        p.rows.clear();
+        p.groups.clear();
+        (p.row, p.group) = (0, 0);
         self.held += self.calls.drain(..).map(|run| run.charged).sum::<usize>();
         x.state.release(std::mem::take(&mut self.held));
-        let p = &mut self.partition;
         loop {
             if self.unread == self.batch.len() {
+                x.note_spilled(p.rows.take_spilled());
                 let Some(batch) = self.input.next(input, x).await? else { break };
                 (self.batch, self.unread) = (batch, 0);
             }
-            let (row, count) = (self.batch.row(self.unread), p.rows.len());
+            let (row, count) = (RowRef::Batch(&self.batch, self.unread), p.rows.len());
             // How many leading keys equal those of the row before.
             let (mut same, keys) = (0, window.partition.len() + window.order.len());
             for e in window.exprs().take(if count == 0 { 0 } else { keys }) {
-                if eval(e, RowRef::Slice(&row), &x.cx())? != p.eval(e, count - 1, x)? {
+                if eval(e, row, &x.cx())? != p.eval(e, count - 1, x)? {
                     break;
                 }
                 same += 1;
@@ -132,16 +139,17 @@ impl WindowRun {
             if count > 0 && same < window.partition.len() {
                 break;
             }
+            let mut bytes = 0;
             if count == 0 || same < keys {
                 p.groups.push(count);
+                bytes += size_of::<usize>();
             }
-            let mut bytes = row.iter().map(Datum::memory_bytes).sum::<usize>() + size_of::<usize>();
             for call in &window.calls {
-                bytes += kept_bytes(call, &row, x)?;
+                bytes += kept_bytes(call, row, x)?;
             }
             x.state.charge(bytes)?;
             self.held += bytes;
-            p.rows.push_row(row);
+            p.rows.push(self.batch.take_row(self.unread))?;
             self.unread += 1;
         }
         if p.rows.is_empty() {
@@ -164,13 +172,18 @@ fn slides(spec: &AggregateSpec) -> bool {
         && (matches!(spec.name, "min" | "max") || !matches!(spec.result, Type::Float4 | Type::Float8))
 }
 
-/// What a call may come to keep for a row: a suffix, or the row's arguments in a state, its copy and its result.
-fn kept_bytes(call: &WindowCall, row: &[Datum], x: &Exec<'_>) -> Result<usize, Error> {
-    let WindowFunction::Aggregate(spec) = &call.function else { return Ok(0) };
-    if is_scalar(spec) && call.frame.bounds[0].is_none() {
+/// Does it keep something for each row of its frame? That is a suffix, or the row's arguments in a state, its copy
+/// and its result.
+fn keeps_its_frame(call: &WindowCall) -> bool {
+    matches!(&call.function, WindowFunction::Aggregate(spec) if !is_scalar(spec) || call.frame.bounds[0].is_some())
+}
+
+/// What a call may come to keep for a row, if its frame has an open end. Others are charged as they go.
+fn kept_bytes(call: &WindowCall, row: RowRef<'_>, x: &Exec<'_>) -> Result<usize, Error> {
+    if !keeps_its_frame(call) || call.frame.bounds.iter().all(Option::is_some) {
         return Ok(0);
     }
-    let args = arguments(call, RowRef::Slice(row), x)?;
+    let args = arguments(call, row, x)?;
     Ok(size_of::<AggState>() + ROW_BYTES + 3 * args.iter().flatten().map(Datum::extent).sum::<usize>())
 }
 
@@ -196,7 +209,11 @@ fn positive(d: Datum, name: &str, state: SqlState) -> Result<Option<usize>, Erro
 
 impl Partition {
     fn eval(&self, e: &Expr, row: usize, x: &Exec<'_>) -> Result<Datum, Error> {
-        eval(e, RowRef::Batch(&self.rows, row), &x.cx())
+        self.rows.with_row(row, |row| eval(e, RowRef::Slice(row), &x.cx()))?
+    }
+
+    fn arguments(&self, call: &WindowCall, row: usize, x: &Exec<'_>) -> Result<Option<Vec<Datum>>, Error> {
+        self.rows.with_row(row, |row| arguments(call, RowRef::Slice(row), x))?
     }
 
     fn peers(&self) -> Range<usize> {
@@ -212,7 +229,7 @@ impl Partition {
     ) -> Result<(), Error> {
         for row in rows {
             x.eval.settings.interrupt.check()?;
-            if let Some(args) = arguments(call, RowRef::Batch(&self.rows, row), x)? {
+            if let Some(args) = self.arguments(call, row, x)? {
                 state.update(&args)?;
             }
         }
@@ -280,6 +297,18 @@ impl CallRun {
             run.offsets[side] = offset;
         }
         Ok(run)
+    }
+
+    /// Charges the largest frame so far, unless [`kept_bytes`] has paid for it.
+    #[inline]
+    fn charge_frame(&mut self, call: &WindowCall, x: &mut Exec<'_>) -> Result<(), Error> {
+        let (Some((_, value)), [Some(_), Some(_)]) = (&self.last, &call.frame.bounds) else { return Ok(()) };
+        let suffix_bytes =
+            self.suffixes.last().map_or(0, |state| size_of::<AggState>() + state.memory_bytes());
+        let bytes = self.suffixes.len() * suffix_bytes + 3 * value.memory_bytes();
+        x.state.charge(bytes.saturating_sub(self.charged))?;
+        self.charged = self.charged.max(bytes);
+        Ok(())
     }
 
     /// The frame of the current row, in pieces: all of it is in the first where nothing is excluded.
@@ -388,7 +417,7 @@ impl CallRun {
         }
         let mut goes_on = is_whole && self.covered.contains(&frame.start) && frame.end >= self.covered.end;
         while goes_on && self.covered.start < frame.start {
-            if let Some(args) = arguments(call, RowRef::Batch(&p.rows, self.covered.start), x)? {
+            if let Some(args) = p.arguments(call, self.covered.start, x)? {
                 goes_on = self.folding.remove(fold, args, x).await?;
             }
             self.covered.start += 1;
@@ -400,7 +429,7 @@ impl CallRun {
         }
         for row in pieces.into_iter().flatten() {
             x.eval.settings.interrupt.check()?;
-            if let Some(args) = arguments(call, RowRef::Batch(&p.rows, row), x)? {
+            if let Some(args) = p.arguments(call, row, x)? {
                 self.folding.add(fold, args, x).await?;
                 x.state.charge(self.folding.bytes().saturating_sub(self.charged))?;
                 self.charged = self.charged.max(self.folding.bytes());

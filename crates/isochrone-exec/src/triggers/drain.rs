@@ -31,7 +31,7 @@ pub(crate) async fn run(x: &mut Exec<'_>) -> Result<(), Error> {
 }
 
 async fn run_round(unproven: &mut Checks, x: &mut Exec<'_>) -> Result<(), Error> {
-    while let Some(task) = x.queue().pop() {
+    while let Some(task) = x.queue().pop()? {
         x.pause(1).await?;
         match task {
             Task::Fire { firing, group, .. } => {
@@ -40,6 +40,7 @@ async fn run_round(unproven: &mut Checks, x: &mut Exec<'_>) -> Result<(), Error>
                 x.after_call(outer)?;
                 result?;
             }
+            Task::Stored(_) => return Err(Error::internal("stored triggers leave the queue one by one")),
             Task::Parent { link, loss, part } => {
                 x.queue().part = part;
                 Box::pin(lose_key(&link, loss, unproven, x)).await?;

@@ -25,7 +25,7 @@ pub struct Firing {
     /// What fires it.
     pub event: Event,
     /// OLD and NEW.
-    rows: [Datum; 2],
+    pub(crate) rows: [Datum; 2],
 }
 
 impl Firing {

@@ -1,11 +1,13 @@
 //! What a statement with triggers leaves for its end: AFTER triggers, and the actions and checks of keys.
 //!
 //! They share one queue, which is ordered by row and then by name. An action or a check has the name of the
-//! internal trigger that does its work in PostgreSQL. The queue is charged to the statement (53200).
+//! internal trigger that does its work in PostgreSQL. The queue is charged to the statement (53200), but a
+//! long one keeps the rows of its triggers in a store that spills.
 //!
 //! It runs in rounds. Deferred tasks leave at the start of theirs, so they precede what its triggers defer.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use isochrone_base::Key;
@@ -16,10 +18,17 @@ use isochrone_catalog::snapshot::index_oid;
 use isochrone_catalog::variables::Transition;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::writes::references::{Link, Side, Values, weight};
+use isochrone_plan::writes::triggers::BoundTrigger;
+use isochrone_types::spill::RowStore;
 use isochrone_types::{Datum, Error};
 
 use crate::constraints::checks::{Checks, Deferred};
 use crate::triggers::firing::Firing;
+
+/// From so many tasks on, triggers are stored.
+const STORED_FROM: usize = 64;
+/// A stored trigger is compared with so many of the last kinds.
+const KINDS_COMPARED: usize = 32;
 
 /// A key that the parent has lost, and the one that took its place; `None`: the row was deleted.
 pub(crate) type Loss = (Values, Option<Values>);
@@ -27,10 +36,15 @@ pub(crate) type Loss = (Values, Option<Values>);
 /// The oid of a table, and what is done to it.
 pub(crate) type Subject = (u32, Event);
 
+/// Makes an empty store.
+pub(crate) type NewStore<'a> = &'a dyn Fn() -> RowStore;
+
 /// An entry of the queue.
 pub(crate) enum Task {
     /// A trigger, with the number of its [`Group`] and that group's count of ended statements.
     Fire { firing: Firing, group: usize, ended: usize },
+    /// Row triggers that cannot be deferred: these rows of [`Queue::stored`]. They leave the queue as `Fire`.
+    Stored(Range<usize>),
     /// The action or the check for a lost key. `part` is the [`Queue::part`] that has led to it.
     Parent { link: Arc<Link>, loss: Loss, part: usize },
     /// The check of a child row. `is_repeat`: an earlier row waits for a check of the same key.
@@ -44,6 +58,7 @@ impl Task {
     fn rank(&self) -> (&str, u32) {
         match self {
             Task::Fire { firing, .. } => (&firing.bound.trigger.name, 0),
+            Task::Stored(_) => ("", 0),
             Task::Parent { link, .. } => ("RI_ConstraintTrigger_a_", link.key.oid),
             Task::Child { link, .. } => ("RI_ConstraintTrigger_c_", link.key.oid),
             Task::Unique { index, .. } if index.is_primary() => ("PK_ConstraintTrigger_", index.id),
@@ -54,6 +69,7 @@ impl Task {
     fn is_deferred(&self, deferred: &Deferred) -> bool {
         match self {
             Task::Fire { firing, .. } => deferred.defers_trigger(&firing.bound.trigger),
+            Task::Stored(_) => false,
             Task::Parent { link, loss: (_, new), .. } => {
                 link.key.action(new.is_none()) == ReferentialAction::NoAction && deferred.defers(&link.key)
             }
@@ -67,6 +83,7 @@ impl Task {
     fn bytes(&self) -> usize {
         match self {
             Task::Fire { firing, .. } => firing.bytes(),
+            Task::Stored(_) => 0,
             Task::Parent { loss: (old, new), .. } => weight(old) + new.as_deref().map_or(0, weight),
             Task::Child { values, row, .. } => weight(values) + row.len(),
             Task::Unique { values, .. } => weight(values) + size_of::<IndexDescriptor>(),
@@ -79,7 +96,7 @@ impl Task {
 #[derive(Default)]
 struct Group {
     /// The old and the new rows, if a trigger wants them.
-    rows: [Arc<Vec<Vec<Datum>>>; 2],
+    rows: [Option<Arc<RowStore>>; 2],
     /// How many of its statements have ended. Each action counts as one.
     ended: usize,
 }
@@ -92,6 +109,10 @@ pub(crate) struct Queue {
     tasks: Vec<Task>,
     /// The tasks of the row that is being written.
     staged: Vec<Task>,
+    /// The number of a kind, OLD and NEW.
+    stored: Option<RowStore>,
+    /// The triggers of those rows, each with its event and group.
+    kinds: Vec<(Arc<BoundTrigger>, Event, usize)>,
     groups: Vec<Group>,
     /// The numbers of the groups that still take changes.
     open: BTreeMap<Subject, usize>,
@@ -102,8 +123,8 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub fn new(memory: Account) -> Box<Queue> {
-        let (round, tasks, staged, groups, open) = Default::default();
-        Box::new(Queue { round, tasks, staged, groups, open, part: 0, memory })
+        let (round, tasks, staged, groups, open, stored, kinds) = Default::default();
+        Box::new(Queue { round, tasks, staged, stored, kinds, groups, open, part: 0, memory })
     }
 
     fn group(&mut self, subject: Subject) -> usize {
@@ -130,12 +151,16 @@ impl Queue {
     }
 
     /// Adds a row to the old (0) or the new (1) transition table.
-    pub fn capture(&mut self, subject: Subject, side: usize, row: &[Datum]) -> Result<(), Error> {
-        // A scan copies them.
-        self.memory.grow(2 * (ROW_BYTES + row.iter().map(Datum::memory_bytes).sum::<usize>()))?;
+    pub fn capture(
+        &mut self,
+        subject: Subject,
+        side: usize,
+        row: impl Iterator<Item = Datum>,
+        new: NewStore<'_>,
+    ) -> Result<(), Error> {
         let group = self.group(subject);
-        Arc::make_mut(&mut self.groups[group].rows[side]).push(row.to_vec());
-        Ok(())
+        let rows = Arc::get_mut(self.groups[group].rows[side].get_or_insert_with(|| Arc::new(new())));
+        rows.ok_or_else(|| Error::internal("a transition table grows while it is read"))?.push(row)
     }
 
     /// The transition tables for a trigger that fires now.
@@ -163,15 +188,61 @@ impl Queue {
     }
 
     /// Queues the tasks of one row, or of the end of a statement.
-    pub fn push_staged(&mut self) -> Result<(), Error> {
+    pub fn push_staged(&mut self, new: NewStore<'_>) -> Result<(), Error> {
         // A load whose rows fire nothing takes no memory for each row.
         if !self.staged.iter().any(|task| matches!(task, Task::Fire { .. })) {
             self.staged.retain(|task| !matches!(task, Task::Child { is_repeat: true, .. }));
         }
         self.staged.sort_by(|a, b| a.rank().cmp(&b.rank()));
-        self.memory.grow(self.staged.iter().map(Task::bytes).sum())?;
-        self.tasks.append(&mut self.staged);
+        let mut staged = std::mem::take(&mut self.staged);
+        for task in staged.drain(..) {
+            let is_long = self.stored.is_some() || self.tasks.len() >= STORED_FROM;
+            match task {
+                Task::Fire { firing, group, .. }
+                    if is_long && firing.bound.trigger.row && !firing.bound.trigger.deferrable =>
+                {
+                    self.store(firing, group, new)?
+                }
+                task => {
+                    self.memory.grow(task.bytes())?;
+                    self.tasks.push(task);
+                }
+            }
+        }
+        self.staged = staged;
         Ok(())
+    }
+
+    fn store(
+        &mut self,
+        Firing { bound, event, rows }: Firing,
+        group: usize,
+        new: NewStore<'_>,
+    ) -> Result<(), Error> {
+        let is_alike = |at: &usize| {
+            Arc::ptr_eq(&self.kinds[*at].0, &bound)
+                && (self.kinds[*at].1, self.kinds[*at].2) == (event, group)
+        };
+        let kind =
+            (0..self.kinds.len()).rev().take(KINDS_COMPARED).find(is_alike).unwrap_or(self.kinds.len());
+        if kind == self.kinds.len() {
+            self.memory.grow(ROW_BYTES)?;
+            self.kinds.push((bound, event, group));
+        }
+        let stored = self.stored.get_or_insert_with(new);
+        match self.tasks.last_mut() {
+            Some(Task::Stored(last)) => last.end += 1,
+            _ => self.tasks.push(Task::Stored(stored.len()..stored.len() + 1)),
+        }
+        stored.push([Datum::Int8(kind as i64)].into_iter().chain(rows))
+    }
+
+    fn load(&mut self, row: usize) -> Result<Task, Error> {
+        let stored = self.stored.as_mut().ok_or_else(|| Error::internal("a stored trigger has no rows"))?;
+        let (kind, rows) = stored.with_row(row, |row| (row[0].as_i64(), [row[1].clone(), row[2].clone()]))?;
+        stored.release_before(row + 1);
+        let (bound, event, group) = self.kinds[kind.unwrap_or(0) as usize].clone();
+        Ok(Task::Fire { firing: Firing { bound, event, rows }, group, ended: 0 })
     }
 
     /// Drops the checks of children whose keys are no longer among the `unchecked`.
@@ -183,6 +254,11 @@ impl Queue {
                 self.memory.shrink(task.bytes());
             }
             stays
+        });
+        self.tasks.dedup_by(|next, last| {
+            let (Task::Stored(next), Task::Stored(last)) = (next, last) else { return false };
+            last.end = next.end;
+            true
         });
     }
 
@@ -198,14 +274,20 @@ impl Queue {
     }
 
     /// Takes the round's next task that was not cancelled.
-    pub fn pop(&mut self) -> Option<Task> {
+    pub fn pop(&mut self) -> Result<Option<Task>, Error> {
         loop {
-            let task = self.round.pop_front()?;
+            if let Some(Task::Stored(rows)) = self.round.front_mut()
+                && let Some(row) = rows.next()
+            {
+                return self.load(row).map(Some);
+            }
+            let Some(task) = self.round.pop_front() else { return Ok(None) };
             self.memory.shrink(task.bytes());
             match &task {
                 Task::Fire { firing, group, ended }
                     if !firing.bound.trigger.row && *ended != self.groups[*group].ended => {}
-                _ => return Some(task),
+                Task::Stored(_) => {}
+                _ => return Ok(Some(task)),
             }
         }
     }

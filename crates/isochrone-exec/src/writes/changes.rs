@@ -7,24 +7,26 @@
 //!
 //! XC1 holds for a statement that calls routines too; the volatile ones see all that was written.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use isochrone_base::Key;
 use isochrone_kv::{BoxFuture, KvTxn, Savepoint};
-use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::{Plan, PlanKind};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use crate::Exec;
 use crate::constraints::cascade;
-use crate::operators::spool;
+use crate::operators::ops::Op;
+use crate::operators::{spool, stored};
 use crate::triggers::Change;
 use crate::triggers::drain;
 use crate::triggers::queue::Queue;
 use crate::writes::dml;
+use crate::writes::dml::Returned;
 use crate::writes::targets::already_modified;
-use crate::{Exec, collect};
 
 /// What one execution does of a COPY that calls routines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,10 +91,7 @@ impl crate::State {
 }
 
 /// Runs any changing statement: the count of its command tag, and its rows.
-pub(crate) fn run<'a>(
-    plan: &'a Plan,
-    x: &'a mut Exec<'_>,
-) -> BoxFuture<'a, Result<(u64, VecDeque<Batch>), Error>> {
+pub(crate) fn run<'a>(plan: &'a Plan, x: &'a mut Exec<'_>) -> BoxFuture<'a, Result<(u64, Returned), Error>> {
     if plan.calls {
         return Box::pin(with_triggers(plan, x));
     }
@@ -104,7 +103,7 @@ fn is_one_change(plan: &Plan) -> bool {
     plan.changes.is_empty() && !matches!(plan.kind, PlanKind::Merge(_))
 }
 
-async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     let (step, mut changes) = (x.state.copy_step, Vec::new());
     if step.is_some() || !plan.triggers.is_empty() {
         x.queue();
@@ -118,7 +117,7 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
         }
     }
     let result = match step {
-        Some(CopyStep::End) => (0, VecDeque::new()),
+        Some(CopyStep::End) => (0, Returned::default()),
         _ if is_one_change(plan) => dml::run(&plan.kind, x).await?,
         _ => several(plan, x).await?,
     };
@@ -132,7 +131,7 @@ async fn with_triggers(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<B
     Ok(result)
 }
 
-async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     x.state.changes.get_or_insert_with(|| Changes::new(x.txn.mark(), &[])).several = true;
     let mut noted = Vec::new();
     for (n, (id, kind)) in plan.changes.iter().enumerate() {
@@ -142,7 +141,7 @@ async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>)
         }
         spool::fill(
             plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?,
-            rows,
+            rows.0.map(|rows| *rows),
             x,
         );
     }
@@ -160,16 +159,18 @@ async fn several(plan: &Plan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>)
     Ok((count, rows))
 }
 
-async fn part(number: usize, kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+async fn part(number: usize, kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     if let Some(queue) = &mut x.state.queue {
         queue.part = number;
     }
     let written = |x: &mut Exec<'_>| x.state.changes.iter_mut().for_each(|c| c.tables.extend(kind.target()));
     match kind {
         PlanKind::Query { node, slots } => {
-            let rows: VecDeque<Batch> =
-                collect(node, x).await?.into_iter().map(|b| b.select(slots)).collect();
-            return Ok((rows.iter().map(|b| b.len() as u64).sum(), rows));
+            let (mut op, mut rows) = (Op::new(node), x.row_store());
+            while let Some(batch) = op.next(node, x).await? {
+                stored::push(&mut rows, batch.select(slots), x)?;
+            }
+            return Ok((rows.len() as u64, Returned(Some(Box::new(rows)))));
         }
         // Its own hiding of rows would end with ours.
         PlanKind::Insert(_) | PlanKind::Merge(_) => written(x),

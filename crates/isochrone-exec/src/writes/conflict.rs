@@ -4,6 +4,8 @@
 //! row that is in the way may be newer than the snapshot. As in PostgreSQL, READ COMMITTED goes on with it,
 //! and REPEATABLE READ fails with 40001.
 
+pub(crate) mod many;
+
 use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{Found, Isolation, KvTxn, Lock, Read, Savepoint};
@@ -95,7 +97,14 @@ pub(crate) async fn find_in(
     x: &mut Exec<'_>,
 ) -> Result<Option<Existing>, Error> {
     let keys = arbiter_keys(writer, index, row, x)?;
-    let rows = &writer.rows;
+    if let [only @ (1.., entry)] = &keys[..]
+        && lock != Lock::None
+        && x.txn.postpones_lock(entry)
+        && let Some(row) = Box::pin(many::owner_at_snapshot(writer, only, x)).await?
+        && let Some(existing) = Box::pin(lock_owner(writer, only, row, (lock, false), x)).await?
+    {
+        return Ok(Some(existing));
+    }
     for _ in 0..claims::OWNERS_MAX {
         x.check_cancel()?;
         let Some((at, Owner { key, after_snapshot })) = first_taken(writer, &keys, x).await? else {
@@ -114,27 +123,40 @@ pub(crate) async fn find_in(
         if lock == Lock::None {
             return Ok(Some(Existing { key, locked: None }));
         }
-        let was_held = x.txn.holds_lock(&key);
-        let Found { value, is_newer, .. } = lock_newest(&key, lock, x).await?;
-        if is_newer && x.txn.isolation() == Isolation::RepeatableRead {
-            return Err(concurrent_update(&key));
+        if let Some(existing) = lock_owner(writer, &keys[at], key, (lock, true), x).await? {
+            return Ok(Some(existing));
         }
-        if let Some(value) = value {
-            let (n, entry) = &keys[at];
-            let entry_now = |n: usize| {
-                unique_entry(rows, &writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
-            };
-            if *n == 0 || entry_now(*n)?.as_ref() == Some(entry) {
-                return Ok(Some(Existing { key, locked: Some(value) }));
-            }
-        }
-        // The row has lost the key during the wait for its lock.
-        if !was_held {
-            release_unused(&mut *x.txn, &key)?;
-        }
-        leave_unwritten(&key, x)?;
     }
-    Err(concurrent_update(&rows.key(row)?))
+    Err(concurrent_update(&writer.rows.key(row)?))
+}
+
+/// Locks the row that had an arbiter's key. `None`: it has lost the key meanwhile. At REPEATABLE READ a row that has
+/// changed is 40001 if a claim has just found it (`is_claimed`), and else `None` too.
+async fn lock_owner(
+    writer: &TableWriter,
+    (n, entry): &(usize, Key),
+    key: Key,
+    (lock, is_claimed): (Lock, bool),
+    x: &mut Exec<'_>,
+) -> Result<Option<Existing>, Error> {
+    let (was_held, rows) = (x.txn.holds_lock(&key), &writer.rows);
+    let Found { value, is_newer, .. } = lock_newest(&key, lock, x).await?;
+    let is_refused = is_newer && x.txn.isolation() == Isolation::RepeatableRead;
+    if is_refused && is_claimed {
+        return Err(concurrent_update(&key));
+    }
+    if let Some(value) = value.filter(|_| !is_refused) {
+        let entry_now = |n: usize| {
+            unique_entry(rows, &writer.indexes[n - 1], &rows.decode(&key, &value)?, x.eval.settings)
+        };
+        if *n == 0 || entry_now(*n)?.as_ref() == Some(entry) {
+            return Ok(Some(Existing { key, locked: Some(value) }));
+        }
+    }
+    if !was_held {
+        release_unused(&mut *x.txn, &key)?;
+    }
+    leave_unwritten(&key, x).map(|()| None)
 }
 
 async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Found, Error> {

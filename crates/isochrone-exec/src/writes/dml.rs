@@ -6,7 +6,6 @@
 //! ([`crate::writes::targets`]).
 
 use std::borrow::Borrow;
-use std::collections::VecDeque;
 
 use isochrone_base::row::ColumnSet;
 use isochrone_base::{Key, Value};
@@ -16,7 +15,7 @@ use isochrone_catalog::{permissions, stamp};
 use isochrone_gateway::database::Database;
 use isochrone_gateway::journal::{Entry, Journal};
 use isochrone_kv::{Lock, Savepoint};
-use isochrone_plan::batch::{BATCH_ROWS, Batch, ROW_BYTES};
+use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::hierarchy::PartitionCheck;
 use isochrone_plan::node::Exprs;
 use isochrone_plan::scalar::eval::{RowRef, eval};
@@ -24,6 +23,7 @@ use isochrone_plan::table::TableWriter;
 use isochrone_plan::writes::check::CheckKind;
 use isochrone_plan::{DeletePlan, PlanKind, UpdatePlan};
 use isochrone_sched::Wait;
+use isochrone_types::spill::RowStore;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, text};
 use rustc_hash::FxHashSet;
@@ -31,6 +31,7 @@ use rustc_hash::FxHashSet;
 use crate::Exec;
 use crate::constraints::{cascade, claims};
 use crate::operators::ops::Op;
+use crate::operators::{prefetch, stored};
 use crate::writes::{insert, merge, moves, row_by_row, targets};
 
 /// Bytes of rows that wait to be written at which a round ends.
@@ -72,42 +73,36 @@ impl Rounds {
     }
 }
 
-/// Rows of RETURNING, in batches.
-pub(crate) struct Returned {
-    batches: VecDeque<Batch>,
-    batch: Option<Batch>,
-}
+/// The rows of RETURNING, if there are any.
+#[derive(Default)]
+pub(crate) struct Returned(pub Option<Box<RowStore>>);
 
 impl Returned {
-    pub(crate) fn new(returning: Option<&Exprs>) -> Returned {
-        Returned { batches: VecDeque::new(), batch: returning.map(|r| Batch::empty(r.exprs.len())) }
-    }
-
     pub(crate) async fn add(
         &mut self,
         returning: Option<&Exprs>,
         row: &[Datum],
         x: &mut Exec<'_>,
     ) -> Result<(), Error> {
-        let (Some(r), Some(batch)) = (returning, &mut self.batch) else { return Ok(()) };
-        let values = x.exprs(r, row).await?;
-        x.state.charge(values.iter().map(Datum::memory_bytes).sum())?;
-        batch.push_row(values);
-        if batch.len() == BATCH_ROWS {
-            let width = batch.width();
-            self.batches.push_back(std::mem::replace(batch, Batch::empty(width)));
-        }
-        Ok(())
+        let Some(returning) = returning else { return Ok(()) };
+        let values = x.exprs(returning, row).await?;
+        self.push(values, x)
     }
 
-    pub(crate) fn finish(mut self) -> VecDeque<Batch> {
-        self.batches.extend(self.batch.filter(|b| !b.is_empty()));
-        self.batches
+    pub(crate) fn push(&mut self, row: Vec<Datum>, x: &mut Exec<'_>) -> Result<(), Error> {
+        let rows = self.0.get_or_insert_with(|| Box::new(x.row_store()));
+        rows.push(row).map(|()| x.note_spilled(rows.take_spilled()))
+    }
+
+    /// Some rows from `at` on, which is advanced. Earlier ones are forgotten.
+    pub(crate) fn next(&mut self, at: &mut usize) -> Result<Option<Batch>, Error> {
+        let Some(rows) = &mut self.0 else { return Ok(None) };
+        stored::read(rows, at, 0..rows.width()).inspect(|_| rows.release_before(*at))
     }
 }
 
 /// Runs a changing statement: rows changed, and what RETURNING gives.
-pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     x.state.target_columns = ColumnSet::ALL;
     if let Some(root @ TableWriter { members: Some(members), .. }) = kind.writer() {
         return crate::writes::hierarchy::run(kind, root, members, x).await;
@@ -360,8 +355,8 @@ async fn write_all(p: &UpdatePlan, rows: Vec<Later>, x: &mut Exec<'_>) -> Result
     cascade::check_early(x).await
 }
 
-async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    let mut returned = Returned::new(p.returning.as_ref());
+async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
+    let mut returned = Returned::default();
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
     let mut later: Vec<Later> = Vec::new();
@@ -377,6 +372,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
         let mut now = Vec::new();
         for (r, key) in keys.into_iter().enumerate() {
             x.pause(1).await?;
+            prefetch::for_items(&p.values.items, (&b, r), x).await;
             let mut input = b.row(r);
             if !x.first_change(&key)? {
                 continue;
@@ -425,7 +421,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     write_all(p, later, x).await?;
     x.state.release(rounds.bytes);
     cascade::finish(&p.writer, x).await?;
-    Ok((changed, returned.finish()))
+    Ok((changed, returned))
 }
 
 async fn remove_all(p: &DeletePlan, rows: Vec<(Key, Vec<Datum>)>, x: &mut Exec<'_>) -> Result<(), Error> {
@@ -436,8 +432,8 @@ async fn remove_all(p: &DeletePlan, rows: Vec<(Key, Vec<Datum>)>, x: &mut Exec<'
     Ok(())
 }
 
-async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
-    let mut returned = Returned::new(p.returning.as_ref());
+async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
+    let mut returned = Returned::default();
     let mut changed = 0;
     let mut seen: FxHashSet<Key> = FxHashSet::default();
     // Rows that go when its round was read, with what their index entries are made of.
@@ -508,5 +504,5 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch
     remove_all(p, later, x).await?;
     x.state.release(rounds.bytes);
     cascade::finish(&p.writer, x).await?;
-    Ok((changed, returned.finish()))
+    Ok((changed, returned))
 }

@@ -11,11 +11,8 @@ mod change;
 mod insert;
 mod writer;
 
-use std::collections::VecDeque;
-
 use isochrone_kv::{BoxFuture, Isolation};
 use isochrone_plan::PlanKind;
-use isochrone_plan::batch::Batch;
 use isochrone_plan::hierarchy::Members;
 use isochrone_plan::table::TableWriter;
 use isochrone_types::Error;
@@ -25,6 +22,7 @@ pub(crate) use self::writer::{Found, Writer, locate};
 use crate::Exec;
 use crate::constraints::cascade;
 use crate::writes::changes::Changes;
+use crate::writes::dml::Returned;
 
 /// As [`crate::writes::dml::run`].
 pub(crate) fn run<'a>(
@@ -32,14 +30,14 @@ pub(crate) fn run<'a>(
     root: &'a TableWriter,
     members: &'a Members,
     x: &'a mut Exec<'_>,
-) -> BoxFuture<'a, Result<(u64, VecDeque<Batch>), Error>> {
+) -> BoxFuture<'a, Result<(u64, Returned), Error>> {
     Box::pin(async move {
         x.state.changes.get_or_insert_with(|| Changes::new(x.txn.mark(), &[]));
         x.state.scan_locks = x.txn.isolation() == Isolation::Serializable;
         let writer = &mut Writer::new(members);
         let result = match kind {
             PlanKind::Insert(p) => Box::pin(insert::run(p, writer, x)).await?,
-            PlanKind::Merge(p) => (Box::pin(change::merge(p, writer, x)).await?, VecDeque::new()),
+            PlanKind::Merge(p) => (Box::pin(change::merge(p, writer, x)).await?, Returned::default()),
             _ => Box::pin(change::run(kind, writer, x)).await?,
         };
         cascade::finish(root, x).await.map(|()| result)

@@ -14,7 +14,7 @@ use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_room;
 use isochrone_catalog::stamp;
 use isochrone_gateway::journal::Entry;
-use isochrone_kv::{BatchRead, Lock, Savepoint};
+use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::writes::check::CheckKind;
@@ -28,7 +28,7 @@ use crate::constraints::cascade;
 use crate::constraints::claims::{self, AHEAD_ROWS_MIN};
 use crate::operators::ops::Op;
 use crate::triggers::Change;
-use crate::writes::conflict::{self, Existing};
+use crate::writes::conflict::{self, Existing, many};
 use crate::writes::dml::{Returned, Rounds, check_row, check_violation};
 use crate::writes::moves;
 
@@ -113,19 +113,19 @@ struct Insertion<'p> {
     /// Set if subqueries read the table: before the first write.
     before: Option<Savepoint>,
     /// Then RETURNING waits for the last row.
-    later: Vec<Vec<Datum>>,
+    later: Returned,
     /// For DO UPDATE, the keys of the rows that were written.
     touched: FxHashSet<Key>,
 }
 
-pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     let mut insertion = Insertion {
         plan: p,
         change: Change { writer: &p.writer, event: Event::Insert, set: &[] },
         changed: 0,
-        returned: Returned::new(p.returning.as_ref()),
+        returned: Returned::default(),
         before: (p.subqueries_read_table && !x.plan.calls).then(|| x.txn.mark()),
-        later: Vec::new(),
+        later: Returned::default(),
         touched: FxHashSet::default(),
     };
     let mut stored: VecDeque<Batch> = VecDeque::new();
@@ -158,17 +158,20 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, VecDeq
             }
         }
     }
-    let Insertion { changed, mut returned, before, later, .. } = insertion;
+    let Insertion { changed, mut returned, before, mut later, .. } = insertion;
     if let Some(before) = before.filter(|_| p.returning.is_some()) {
         x.txn.hide(before);
-        for row in later {
-            x.pause(1).await?;
-            returned.add(p.returning.as_ref(), &row, x).await?;
+        let mut at = 0;
+        while let Some(batch) = later.next(&mut at)? {
+            for r in 0..batch.len() {
+                x.pause(1).await?;
+                returned.add(p.returning.as_ref(), &batch.row(r), x).await?;
+            }
         }
         x.txn.show();
     }
     cascade::finish(&p.writer, x).await?;
-    Ok((changed, returned.finish()))
+    Ok((changed, returned))
 }
 
 /// May rows be made before the ones ahead of them are written?
@@ -244,7 +247,10 @@ impl Insertion<'_> {
                 });
                 next += 1;
             }
-            let found = self.find_conflicts(&rows, x).await?;
+            let found = match &self.plan.conflict {
+                Some(conflict) => many::find(&self.plan.writer, conflict, &rows, x).await?,
+                None => rows.iter().map(|_| None).collect(),
+            };
             let free = rows.iter().zip(&found).filter(|(_, existing)| existing.is_none());
             claims::claim_ahead(&self.plan.writer, &Vec::from_iter(free.map(|(row, _)| (None, &row[..]))), x)
                 .await?;
@@ -255,34 +261,6 @@ impl Insertion<'_> {
             made?;
         }
         Ok(())
-    }
-
-    /// [`conflict::find`] for each of the rows in turn.
-    async fn find_conflicts(
-        &self,
-        rows: &[Vec<Datum>],
-        x: &mut Exec<'_>,
-    ) -> Result<Vec<Option<Existing>>, Error> {
-        let p = self.plan;
-        let Some(conflict) = &p.conflict else { return Ok(rows.iter().map(|_| None).collect()) };
-        // An index entry that is locked ahead would be held during the wait for an earlier entry's row.
-        let only_primary =
-            |row: &Vec<Datum>| match &mut conflict::arbiter_keys(&p.writer, conflict.index, row, x).ok()?[..]
-            {
-                [(0, key)] => Some(std::mem::take(key)),
-                _ => None,
-            };
-        let keys = Vec::from_iter(rows.iter().map_while(only_primary));
-        x.txn.announce(BatchRead::keys(keys, Lock::Delete)).await;
-        let mut found = Vec::with_capacity(rows.len());
-        for row in rows {
-            x.pause(1).await?;
-            let existing = conflict::find(p, conflict, row, x).await?;
-            x.state.charge(existing.as_ref().map_or(0, Existing::bytes))?;
-            found.push(existing);
-        }
-        x.state.release(found.iter().flatten().map(Existing::bytes).sum());
-        Ok(found)
     }
 
     /// Inserts a row, or does what ON CONFLICT says. `existing` was in its way before the rows ahead of it
@@ -342,8 +320,6 @@ impl Insertion<'_> {
         if self.before.is_none() {
             return self.returned.add(p.returning.as_ref(), &row, x).await;
         }
-        x.state.charge(row.iter().map(Datum::memory_bytes).sum())?;
-        self.later.push(row);
-        Ok(())
+        self.later.push(row, x)
     }
 }

@@ -4,12 +4,9 @@
 //! tried again on what it is now. If it is gone, or no longer meets the join's condition, the row counts as
 //! not matched.
 
-use std::collections::VecDeque;
-
 use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{BatchRead, Isolation, Lock, LockMode};
-use isochrone_plan::batch::Batch;
 use isochrone_plan::node::Exprs;
 use isochrone_plan::writes::check::CheckKind;
 use isochrone_plan::{MergeAction, MergeClause, MergePlan};
@@ -20,6 +17,7 @@ use crate::constraints::cascade;
 use crate::constraints::claims::{self, AHEAD_BYTES, AHEAD_ROWS_MIN, ANNOUNCED_KEYS_MAX};
 use crate::operators::ops::Op;
 use crate::triggers::Change;
+use crate::writes::dml::Returned;
 use crate::writes::row_locks::{has_same_keys, holds, leave_unwritten};
 use crate::writes::{dml, insert, row_by_row, targets};
 
@@ -42,7 +40,7 @@ pub(crate) fn lock_of(action: &MergeAction) -> Lock {
     if let MergeAction::Update { .. } = action { Lock::Write } else { Lock::Delete }
 }
 
-pub(crate) async fn run(p: &MergePlan, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+pub(crate) async fn run(p: &MergePlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     let (mut op, mut changed) = (Op::new(&p.input), 0);
     while let Some(batch) = op.next(&p.input, x).await? {
         // Where no routine can tell, many rows are decided first, so that their locks and claims take few
@@ -70,7 +68,7 @@ pub(crate) async fn run(p: &MergePlan, x: &mut Exec<'_>) -> Result<(u64, VecDequ
         }
         cascade::check_early(x).await?;
     }
-    Ok((changed, VecDeque::new()))
+    Ok((changed, Returned::default()))
 }
 
 async fn announce(p: &MergePlan, steps: &[Step<'_>], x: &mut Exec<'_>) -> Result<(), Error> {

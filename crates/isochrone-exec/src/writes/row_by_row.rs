@@ -4,7 +4,6 @@
 //! Failure: 27000 when a routine changes a row that the statement has yet to write.
 
 use std::borrow::Borrow;
-use std::collections::VecDeque;
 
 use isochrone_base::Key;
 use isochrone_catalog::routines::Event;
@@ -128,7 +127,7 @@ pub(crate) async fn next_round(
 }
 
 /// UPDATE or DELETE.
-pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDeque<Batch>), Error> {
+pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
     let (writer, source, slots, recheck, returning, update) = match kind {
         PlanKind::Update(p) => (&p.writer, &p.input, &p.slots, &p.recheck, p.returning.as_ref(), Some(p)),
         PlanKind::Delete(p) => (&p.writer, &p.input, &p.slots, &p.recheck, p.returning.as_ref(), None),
@@ -136,7 +135,7 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
     };
     let (event, set, checks) =
         update.map_or((Event::Delete, &[][..], &[][..]), |p| (Event::Update, &p.set, &p.checks));
-    let (change, mut returned, mut changed) = (Change { writer, event, set }, Returned::new(returning), 0);
+    let (change, mut returned, mut changed) = (Change { writer, event, set }, Returned::default(), 0);
     let (mut seen, mut ready) = (FxHashSet::default(), Vec::new());
     let distinct =
         matches!(kind, PlanKind::Delete(p) if p.distinct_rows) || update.is_some_and(|p| p.distinct_rows);
@@ -203,5 +202,5 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, VecDe
         }
     }
     cascade::finish(writer, x).await?;
-    Ok((changed, returned.finish()))
+    Ok((changed, returned))
 }

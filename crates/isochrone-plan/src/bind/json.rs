@@ -81,7 +81,7 @@ impl Binder<'_> {
                 check_fields(&base.fields(c.settings)?, &fields)?;
             }
             match &a[1] {
-                Datum::Json(s) | Datum::Jsonb(s) => populate::row(s, ty, &fields, &a[0], c.settings),
+                json if let Some(s) = json.as_json() => populate::row(s, ty, &fields, &a[0], c.settings),
                 store @ Datum::Packed(..) => populate::from_hstore(store, ty, &fields, &a[0], c.settings),
                 _ => Ok(a[0].clone()),
             }

@@ -13,7 +13,7 @@ use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, cast, compare};
 use rustc_hash::FxHashSet;
 
 use crate::batch::{BATCH_BYTES, Batch};
-use crate::expr::{Expr, Function, Kind, QuantOp, SubKind};
+use crate::expr::{Comparison, Expr, Function, Kind, QuantOp, SubKind};
 
 /// The answer of a subquery.
 #[derive(Debug)]
@@ -362,7 +362,15 @@ pub fn eval_ref<'a>(e: &'a Expr, row: RowRef<'a>, cx: &'a EvalCx<'_>) -> Result<
         Kind::Quantified(op, all, two) => {
             let l = eval_ref(&two[0], row, cx)?;
             let r = eval_ref(&two[1], row, cx)?;
+            let is_search = matches!(
+                (op, all),
+                (QuantOp::Compare(Comparison::Eq), false) | (QuantOp::Compare(Comparison::Ne), true)
+            );
             match &*r {
+                Datum::Array(a) if is_search && let Some(found) = a.look_up(&l, cx.eval.settings)? => {
+                    cx.eval.settings.interrupt.check()?;
+                    bool3(found.map(|found| found != *all))
+                }
                 Datum::Array(a) => quantified(op, *all, &l, a.items.iter(), cx)?,
                 _ => Datum::Null,
             }

@@ -127,7 +127,11 @@ impl Lookup {
 
     /// The key of the row of an entry.
     pub fn row(&self, key: &[u8], value: &[u8]) -> Key {
-        if self.index_id == 0 { key.to_vec() } else { [&index_prefix(self.table_id, 0), value].concat() }
+        if self.index_id == 0 {
+            key.to_vec()
+        } else {
+            isochrone_base::entry::row_key(&index_prefix(self.table_id, 0), value)
+        }
     }
 }
 

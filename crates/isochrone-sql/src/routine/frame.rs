@@ -105,7 +105,7 @@ pub(super) fn convert(value: Value, to: Type, settings: &Settings) -> Result<Dat
 }
 
 /// `whole`, of a declared type, with the part at the end of the path replaced.
-fn replaced(
+pub(super) fn replaced(
     name: &str,
     whole: Datum,
     declared: Type,
@@ -217,6 +217,9 @@ impl<'a> Frame<'a> {
                 Part::Field(name) => Part::Field(name.clone()),
                 Part::Subscripts(subscripts) => Part::Subscripts(Box::pin(self.all(subscripts)).await?),
             });
+        }
+        if self.assign_element(target.slot, &path, &value)? {
+            return Ok(());
         }
         let slot = &self.program.slots[target.slot];
         // A NULL of a composite type gives a record its fields.

@@ -180,6 +180,11 @@ impl<'a> Frame<'a> {
         match op {
             Op::Assign(target, None) => self.assign(target, (Datum::Null, Type::Record)).await?,
             Op::Assign(target, Some(sql)) => {
+                if matches!(self.values[target.slot].0, Datum::Array(_))
+                    && Box::pin(self.append(target, sql)).await?
+                {
+                    return Ok(());
+                }
                 let value = self.value(sql).await?;
                 let is_record = target.path.is_empty()
                     && [value.1, self.program.slots[target.slot].ty] == [Type::Record; 2];
@@ -229,13 +234,15 @@ impl<'a> Frame<'a> {
                 }
             }
             Op::ReturnQuery(query) => {
-                let answer = self.query(query, if self.call.routine.set { usize::MAX } else { 1 }).await?;
+                let mut answer =
+                    self.query(query, if self.call.routine.set { usize::MAX } else { 1 }).await?;
                 let single = self.check_columns(answer.columns.as_ref())?;
                 let collations = if single { answer.value_collations() } else { answer.collations() };
                 let collations = collations.filter(|_| self.call.gives_open_record());
                 let columns = answer.columns.unwrap_or_default();
-                for mut row in answer.rows {
-                    let settings = self.runner.settings();
+                for at in 0..answer.rows.len() {
+                    let (settings, mut row) = (self.runner.settings(), answer.rows.row(at)?);
+                    answer.rows.release_before(at);
                     settings.interrupt.check()?;
                     let value = if single {
                         (row.swap_remove(0), columns[0].1)
@@ -283,8 +290,13 @@ impl<'a> Frame<'a> {
                     self.on_cursor(*slot, |cursor| Utility::Fetch { cursor, fetch, skip }).await?;
                 let name = self.values[*slot].0.as_str().unwrap_or_default();
                 let collations = self.runner.session()?.cursors.collations(name);
-                self.assign_row(into, &answer.columns.unwrap_or_default(), collations, answer.rows.pop())
-                    .await?;
+                self.assign_row(
+                    into,
+                    &answer.columns.unwrap_or_default(),
+                    collations,
+                    answer.rows.pop_last(),
+                )
+                .await?;
                 self.counted(answer.count);
             }
         }
@@ -332,7 +344,7 @@ impl<'a> Frame<'a> {
     ) -> Result<Answer, Error> {
         let name = Ident::new(self.values[slot].0.as_str().ok_or_else(|| null("cursor variable"))?);
         let statement = Statement::Utility(Tree::new(Depth::Shallow, || statement(name)).into());
-        let mut answer = Answer::new(1, self.runner.account());
+        let mut answer = self.runner.answer(1);
         self.runner.session()?.run_nested_utility(statement, "", None, &mut answer).await?;
         Ok(answer)
     }
@@ -341,7 +353,7 @@ impl<'a> Frame<'a> {
         let is_static = matches!(query, Query::Static(_));
         let mut answer =
             self.query(query, usize::from(is_static || !into.is_empty()) + usize::from(strict)).await?;
-        let row = answer.rows.pop();
+        let row = answer.rows.pop_last();
         if is_static && let Some(outputs) = answer.outputs() {
             let mut targets = Vec::new();
             for used in outputs {

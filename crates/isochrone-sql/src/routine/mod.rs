@@ -14,6 +14,7 @@
 mod call_stack;
 pub(crate) mod detached;
 mod frame;
+mod in_place;
 mod interpret;
 pub(crate) mod plpgsql;
 pub(crate) mod program;

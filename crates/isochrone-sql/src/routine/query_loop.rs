@@ -1,19 +1,20 @@
 //! FOR over a query or a bound cursor.
 //!
 //! A query that locks rows or calls volatile routines is read as the loop goes, in PostgreSQL's portions. So the loop
-//! skips a row that its body has changed, and an early exit leaves the other rows unlocked. Any other query, and that
-//! of a loop which may end its transaction, is read at once.
+//! skips a row that its body has changed, and an early exit leaves the other rows unlocked. So is a long query
+//! whose loop may exit. Any other query, and that of a loop which may end its transaction, is read at once.
 
 use isochrone_catalog::session_objects::Position;
 use isochrone_catalog::variables::FieldCollations;
 use isochrone_pgwire::face::Outcome;
+use isochrone_plan::batch::BATCH_ROWS;
 use isochrone_syntax::ast::{Dml, Utility};
 use isochrone_types::containers::record::Fields;
 use isochrone_types::{Datum, Error};
 
 use super::frame::Frame;
 use super::program::{Op, Query, Step};
-use super::statements::{Answer, CURSOR_ROWS, LOOP_ROWS, Runner};
+use super::statements::{Answer, CURSOR_ROWS, EXITING_LOOP_ROWS, LOOP_ROWS, Runner};
 use crate::session::utility::Statement;
 
 /// Rows of the first portion, and of each further one.
@@ -36,13 +37,20 @@ impl QueryLoop {
     /// Begins the loop of the frame's current step.
     pub async fn open(frame: &mut Frame<'_>, query: &Query) -> Result<Box<QueryLoop>, Error> {
         let cursor = if let Query::Bound(slot) = query { Some(frame.values[*slot].0.clone()) } else { None };
-        let (answer, columns) =
-            frame.rows(query, if cursor.is_some() { CURSOR_ROWS } else { LOOP_ROWS }).await?;
+        let steps = body(&frame.program.steps, frame.at);
+        let wanted = match cursor {
+            Some(_) => CURSOR_ROWS,
+            None if may_exit(steps, frame.at) && steps.iter().all(leaves_schema) => EXITING_LOOP_ROWS,
+            None => LOOP_ROWS,
+        };
+        let (answer, columns) = frame.rows(query, wanted).await?;
         let (mut portions, mut position) = (PREFETCH_ROWS, None);
         if let Runner::Session(session) = &frame.runner {
             let may_commit = session.nesting.may_commit();
-            if may_commit && body(&frame.program.steps, frame.at).iter().any(may_end_transaction) {
+            if may_commit && steps.iter().any(may_end_transaction) {
                 portions = [0; 2];
+            } else if !answer.has_effects() {
+                portions = [PREFETCH_ROWS[0], BATCH_ROWS];
             } else if may_commit || cursor.is_some() {
                 portions = [1; 2];
             }
@@ -64,14 +72,15 @@ impl QueryLoop {
             && let Some(mut query) = self.answer.rest.take()
         {
             let [rows, later] = self.portions;
-            (self.answer, self.at, self.portions) =
-                (Answer::new(usize::MAX, runner.account()), 0, [later; 2]);
+            (self.answer, self.at, self.portions) = (runner.answer(usize::MAX), 0, [later; 2]);
             let ran = Box::pin(runner.session()?.go_on(&mut query, rows, &mut self.answer)).await?;
             if ran == Outcome::Suspended {
                 self.answer.rest = Some(query);
             }
         }
-        let mut row = self.answer.rows.get_mut(self.at).map(std::mem::take);
+        let mut row =
+            (self.at < self.answer.rows.len()).then(|| self.answer.rows.row(self.at)).transpose()?;
+        self.answer.rows.release_before(self.at);
         self.at += 1;
         let key = row.as_mut().map(|row| row.drain(self.columns.len()..).next().unwrap_or_default());
         if let Some(position) = &self.position {
@@ -85,6 +94,26 @@ impl QueryLoop {
 fn body(steps: &[Step], begin: usize) -> &[Step] {
     let rest = &steps[begin..];
     &rest[..rest.iter().position(|step| matches!(step.op, Op::End(of) if of == begin)).unwrap_or(rest.len())]
+}
+
+/// Is there an EXIT or a RETURN among the steps of a loop?
+fn may_exit(body: &[Step], begin: usize) -> bool {
+    body.iter().any(|step| match step.op {
+        Op::Jump(to) | Op::Unless(_, to) => !(begin..begin + body.len()).contains(&to),
+        Op::Return(_) => true,
+        _ => false,
+    })
+}
+
+/// Does it certainly change no table's definition? An open query would forbid that.
+fn leaves_schema(step: &Step) -> bool {
+    match &step.op {
+        Op::Run { query: Query::Static(sql), .. } => {
+            matches!(sql.statement, Ok(Statement::Query(_))) && !may_end_transaction(step)
+        }
+        Op::Perform(_) => false,
+        _ => !may_end_transaction(step),
+    }
 }
 
 fn may_end_transaction(step: &Step) -> bool {

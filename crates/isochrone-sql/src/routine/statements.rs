@@ -1,7 +1,8 @@
 //! The SQL inside a routine: planned with its variables, kept while catalog, settings and the variables' types stay, and run.
 //!
-//! A query runs to its end, or to the rows that are wanted, before the routine goes on. Its rows are charged (53200).
-//! That of a cursor or a loop is only opened if it locks rows or calls volatile routines, as these effects show.
+//! A query runs to its end, or to the rows that are wanted, before the routine goes on. Its rows may spill.
+//! That of a cursor or a loop is only opened if it locks rows or calls volatile routines, as these effects show. So is
+//! a long query of a loop that may end early.
 
 use std::sync::{Arc, PoisonError};
 
@@ -9,13 +10,14 @@ use isochrone_base::memory::Account;
 use isochrone_catalog::variables::{FieldCollations, Use, Value, Variable, Variables};
 use isochrone_kv::BoxFuture;
 use isochrone_plan::PlanKind;
-use isochrone_plan::batch::ROW_BYTES;
+use isochrone_plan::batch::BATCH_ROWS;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::node::NodeOp;
 use isochrone_syntax::stack::Depth;
 use isochrone_syntax::{compile, script};
 use isochrone_types::containers::record::Fields;
 use isochrone_types::output::{OutputColumn, RowSink};
+use isochrone_types::spill::RowStore;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
 
 use super::detached::{self, Detached};
@@ -28,6 +30,8 @@ use crate::session::{Planned, Running, Session, has_newer_statistics, statement_
 pub(super) const CURSOR_ROWS: usize = usize::MAX - 1;
 /// As [`Answer::wanted`]: all rows, for a loop.
 pub(super) const LOOP_ROWS: usize = usize::MAX - 2;
+/// The same for a loop that may not want them all.
+pub(super) const EXITING_LOOP_ROWS: usize = usize::MAX - 3;
 
 /// Who runs the statements of a routine.
 pub(super) enum Runner<'a> {
@@ -57,6 +61,22 @@ impl Runner<'_> {
         }
     }
 
+    /// An expression that needs no operator.
+    pub fn evaluate(&mut self, e: &Expr, parameters: &[Datum]) -> Result<Datum, Error> {
+        match self {
+            Runner::Session(session) => session.evaluate(e, parameters),
+            Runner::Detached(detached) => detached.evaluate(e, parameters),
+        }
+    }
+
+    /// No rows yet, of which so many are wanted.
+    pub fn answer(&self, wanted: usize) -> Answer {
+        match self {
+            Runner::Session(session) => Answer::new(wanted, session.ctx.row_store()),
+            Runner::Detached(_) => Answer::new(wanted, RowStore::new(self.account(), None)),
+        }
+    }
+
     /// Plans hold while it stays the same.
     fn version(&self) -> (u64, u128) {
         match self {
@@ -68,9 +88,9 @@ impl Runner<'_> {
 
 /// The plan of an [`Sql`].
 pub(crate) struct Compiled {
-    planned: Arc<Planned>,
+    pub(super) planned: Arc<Planned>,
     version: (u64, u128),
-    uses: Vec<Use>,
+    pub(super) uses: Vec<Use>,
     pub columns: Option<Fields>,
     /// It calls functions that know the session.
     session_bound: bool,
@@ -79,7 +99,7 @@ pub(crate) struct Compiled {
 
 impl Compiled {
     /// Its one expression, if that is all there is to it.
-    fn expression(&self) -> Option<&Expr> {
+    pub(super) fn expression(&self) -> Option<&Expr> {
         let plan = &self.planned;
         let PlanKind::Query { node, slots } = &plan.kind else { return None };
         let NodeOp::Project { input, exprs, .. } = &node.op else { return None };
@@ -96,12 +116,11 @@ impl Compiled {
 pub(crate) struct Answer {
     /// `None`: it has no rows.
     pub columns: Option<Fields>,
-    pub rows: Vec<Vec<Datum>>,
+    pub rows: RowStore,
     /// Rows that it returned or changed.
     pub count: u64,
     /// So many rows are kept, and a query stops there. With 0 it runs to its end.
     pub wanted: usize,
-    pub memory: Account,
     /// The query, if it was only opened.
     pub rest: Option<Box<Running>>,
     pub(super) compiled: Option<Arc<Compiled>>,
@@ -112,8 +131,8 @@ fn fields(columns: Option<&[OutputColumn]>) -> Option<Fields> {
 }
 
 impl Answer {
-    pub fn new(wanted: usize, memory: Account) -> Answer {
-        Answer { columns: None, rows: Vec::new(), count: 0, wanted, memory, rest: None, compiled: None }
+    pub fn new(wanted: usize, rows: RowStore) -> Answer {
+        Answer { columns: None, rows, count: 0, wanted, rest: None, compiled: None }
     }
 
     pub fn describe(&mut self, columns: Option<&[OutputColumn]>) {
@@ -130,6 +149,11 @@ impl Answer {
         self.compiled.as_ref()?.planned.value_collations.clone()
     }
 
+    /// See [`isochrone_plan::Plan::has_effects_by_row`].
+    pub(super) fn has_effects(&self) -> bool {
+        self.compiled.as_ref().is_none_or(|c| c.planned.has_effects_by_row())
+    }
+
     /// Was it an INSERT, UPDATE or DELETE?
     pub(super) fn is_change(&self) -> bool {
         self.compiled.as_ref().is_some_and(|c| c.planned.kind.target().is_some())
@@ -144,11 +168,7 @@ impl Answer {
 
 impl RowSink for Answer {
     fn row(&mut self, row: &[Datum]) -> Result<(), Error> {
-        if self.rows.len() < self.wanted {
-            self.memory.grow(row.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES)?;
-            self.rows.push(row.to_vec());
-        }
-        Ok(())
+        if self.rows.len() < self.wanted { self.rows.push(row.iter().cloned()) } else { Ok(()) }
     }
 
     fn copy_data(&mut self, _: &[u8]) -> Result<(), Error> {
@@ -263,7 +283,7 @@ impl Frame<'_> {
         Ok(Some(compiled))
     }
 
-    fn parameters(&self, compiled: &Compiled, using: Option<&[Value]>) -> Vec<Datum> {
+    pub(super) fn parameters(&self, compiled: &Compiled, using: Option<&[Value]>) -> Vec<Datum> {
         compiled.uses.iter().map(|u| u.read(&using.unwrap_or(&self.values)[u.slot].0)).collect()
     }
 
@@ -287,7 +307,7 @@ impl Frame<'_> {
         wanted: usize,
     ) -> BoxFuture<'s, Result<Answer, Error>> {
         Box::pin(async move {
-            let mut answer = Answer::new(wanted, self.runner.account());
+            let mut answer = self.runner.answer(wanted);
             let mut refreshed = false;
             // Again if DDL came in while it waited for its tables, which stay locked.
             while let Some(compiled) = self.compile_as(sql, using, wanted == CURSOR_ROWS)? {
@@ -325,7 +345,12 @@ impl Frame<'_> {
                                 session.plan_nested(&tree, &sql.text, Arc::new(variables), &parameters)?;
                             Ok((session.plan_version() == compiled.version).then_some(plan))
                         })?;
-                        if matches!(wanted, CURSOR_ROWS | LOOP_ROWS) && planned.has_effects_by_row() {
+                        let is_long =
+                            || planned.is_read_only() && planned.kind.root().rows > BATCH_ROWS as f64;
+                        if matches!(wanted, CURSOR_ROWS | LOOP_ROWS | EXITING_LOOP_ROWS)
+                            && planned.has_effects_by_row()
+                            || wanted == EXITING_LOOP_ROWS && is_long()
+                        {
                             answer.rest =
                                 Some(Box::pin(session.open_plan(planned.clone(), parameters)).await?);
                         } else {
@@ -356,7 +381,7 @@ impl Frame<'_> {
         };
         let text = self.text(text).await?.ok_or_else(|| null("query string argument of EXECUTE"))?;
         let using = self.all(using).await?;
-        let (mut answer, mut memory) = (Answer::new(0, self.runner.account()), self.runner.account());
+        let (mut answer, mut memory) = (self.runner.answer(0), self.runner.account());
         let (bytes, held) = (
             compile::bounded(&text, self.runner.settings(), || Ok(statement_bytes(&text)))?,
             using.iter().map(|v| v.0.memory_bytes()).sum::<usize>(),
@@ -386,16 +411,12 @@ impl Frame<'_> {
             && let Some(e) = compiled.expression()
         {
             let parameters = self.parameters(&compiled, None);
-            let value = match &mut self.runner {
-                Runner::Session(session) => session.evaluate(e, &parameters)?,
-                Runner::Detached(detached) => detached.evaluate(e, &parameters)?,
-            };
-            return Ok((value, e.ty));
+            return Ok((self.runner.evaluate(e, &parameters)?, e.ty));
         }
         let mut answer = self.statement(sql, None, 2).await?;
         match (answer.columns.as_deref().unwrap_or_default(), answer.rows.len()) {
             ([(_, ty)], 0 | 1) => {
-                Ok((answer.rows.pop().and_then(|mut row| row.pop()).unwrap_or_default(), *ty))
+                Ok((answer.rows.pop_last().and_then(|mut row| row.pop()).unwrap_or_default(), *ty))
             }
             ([_], _) => Err(Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row")),
             (columns, _) => Err(Error::syntax(format!("query returned {} columns", columns.len()))),

@@ -36,6 +36,11 @@ pub(crate) struct SessionContext {
 }
 
 impl SessionContext {
+    /// An empty store, which is charged to the session.
+    pub fn row_store(&self) -> isochrone_types::spill::RowStore {
+        isochrone_types::spill::RowStore::new(self.activity.account(), self.db.store().temp_space())
+    }
+
     /// Registers a session at the gateway, and returns it with its first settings.
     pub fn open(
         frontend: Arc<Frontend>,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::work::Room;
 use crate::{Datum, Error, Result, Settings, SqlState, Type};
 
+mod lookup;
 pub(crate) mod text;
 
 /// Most elements of an array.
@@ -45,6 +46,7 @@ pub struct Array {
     dimensions: Vec<Dimension>,
     /// Memory of the elements; one that is shared counts each time.
     pub(crate) bytes: usize,
+    lookup: lookup::Lookup,
 }
 
 #[cold]
@@ -81,6 +83,7 @@ impl Array {
             bytes: items.iter().map(Datum::memory_bytes).sum(),
             items,
             dimensions,
+            lookup: Default::default(),
         }
     }
 
@@ -120,6 +123,10 @@ impl Array {
 
     /// The element with these subscripts; `None` outside the array, and for a NULL among them.
     pub fn get(&self, subscripts: &[Datum]) -> Option<&Datum> {
+        self.items.get(self.position(subscripts)?)
+    }
+
+    fn position(&self, subscripts: &[Datum]) -> Option<usize> {
         if subscripts.len() != self.dimensions.len() {
             return None;
         }
@@ -127,7 +134,39 @@ impl Array {
             let (i, length) = (i.as_i64()?.checked_sub(d.lower.into())?, i64::from(d.length));
             (0..length).contains(&i).then(|| at * length + i)
         })?;
-        self.items.get(at as usize)
+        Some(at as usize)
+    }
+
+    /// Can so many elements be appended by [`Array::set`]? Only to one dimension that has some.
+    pub fn takes(&self, more: usize) -> bool {
+        let longer = |d: Dimension| Dimension { length: d.length.saturating_add_unsigned(more as u32), ..d };
+        matches!(self.dimensions[..], [only] if count(&[longer(only)]).is_ok())
+    }
+
+    /// Where [`Array::set`] puts the element with these subscripts, if it exists or is the next.
+    pub fn place(&self, subscripts: &[Datum]) -> Option<usize> {
+        let is_next =
+            |i: &Datum| self.takes(1) && i.as_i64() == Some(i64::from(self.dimensions[0].upper()) + 1);
+        self.position(subscripts)
+            .or_else(|| matches!(subscripts, [i] if is_next(i)).then_some(self.items.len()))
+    }
+
+    /// Replaces the element at a position, or appends one behind the last.
+    pub fn set(&mut self, at: usize, item: Datum) {
+        (self.bytes, self.lookup) = (self.bytes + item.memory_bytes(), Default::default());
+        match self.items.get_mut(at) {
+            Some(old) => self.bytes -= std::mem::replace(old, item).memory_bytes(),
+            None => {
+                self.items.push(item);
+                self.dimensions[0].length += 1;
+            }
+        }
+    }
+
+    /// `value = ANY (array)`, if the array is long and has been searched before. The inner `None` is NULL.
+    #[inline]
+    pub fn look_up(&self, value: &Datum, settings: &Settings) -> Result<Option<Option<bool>>> {
+        self.lookup.find(&self.items, value, settings)
     }
 
     /// What orders arrays of equal elements.
@@ -181,8 +220,14 @@ impl<'a> Items<'a> {
     }
 
     pub fn shaped(self, element: Type, dimensions: Vec<Dimension>) -> Result<Datum> {
-        Array { element: element.base(), items: self.items, dimensions: Vec::new(), bytes: self.bytes }
-            .shaped(dimensions)
+        Array {
+            element: element.base(),
+            items: self.items,
+            dimensions: Vec::new(),
+            bytes: self.bytes,
+            lookup: Default::default(),
+        }
+        .shaped(dimensions)
     }
 }
 

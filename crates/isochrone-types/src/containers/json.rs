@@ -1,16 +1,18 @@
 //! `json` and `jsonb`. Both are valid JSON text: `json` as it was written, `jsonb` in PostgreSQL's canonical form (keys
 //! unique and ordered by length, then bytes; numbers as numerics; one blank behind `,` and `:`).
 //!
-//! No tree is built: a part of a document is a slice of its text, found by a scan. So a value takes the memory of its
-//! text, and reaching into it takes time in proportion to its length.
+//! No tree is built: a part of a document is a slice of its text. In `json` a scan finds it, and in `jsonb` a
+//! directory behind the text ([`binary`]).
 //!
 //! Failure: 22P02 for what is no JSON, 22P05 for `\u0000`, 54001 past [`DEPTH_MAX`].
 
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
-use crate::{Interrupt, Numeric, Result};
+use self::binary::Directory;
+use crate::{Interrupt, Numeric, Result, Settings};
 
+pub mod binary;
 pub mod object;
 pub(crate) mod path;
 pub mod populate;
@@ -118,6 +120,52 @@ impl<'a> Tokens<'a> {
 pub(crate) fn members<'a>(value: &'a str, interrupt: &Interrupt) -> impl Iterator<Item = Result<Member<'a>>> {
     let (mut tokens, keyed) = (Tokens(value), Kind::of(value) == Kind::Object);
     std::iter::from_fn(move || tokens.member(keyed, interrupt).transpose())
+}
+
+/// The value of a key in an object of a document. Unless keys are `unique`, the last of equal ones counts.
+pub(crate) fn field<'a>(
+    (object, directory): (&'a str, Directory<'a>),
+    key: &str,
+    unique: bool,
+    settings: &Settings,
+) -> Result<Option<&'a str>> {
+    if let Some(listed) = directory.members(object) {
+        return listed.field(key, settings);
+    }
+    let mut found = None;
+    for member in members(object, &settings.interrupt) {
+        let member = member?;
+        if read::string(member.key, settings)? == key {
+            found = Some(member.value);
+            if unique {
+                break;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The number of members of a value in a document.
+pub(crate) fn length((value, directory): (&str, Directory<'_>), interrupt: &Interrupt) -> Result<usize> {
+    match directory.members(value) {
+        Some(listed) => Ok(listed.len()),
+        None => members(value, interrupt).try_fold(0, |n, m| m.map(|_| n + 1)),
+    }
+}
+
+/// An element of an array in a document. Negative positions count from the end.
+pub(crate) fn element<'a>(
+    (array, directory): (&'a str, Directory<'a>),
+    at: i32,
+    interrupt: &Interrupt,
+) -> Result<Option<&'a str>> {
+    let from = if at < 0 { length((array, directory), interrupt)? } else { 0 };
+    let Some(at) = from.checked_add_signed(at as isize) else { return Ok(None) };
+    let found = match directory.members(array) {
+        Some(listed) => (at < listed.len()).then(|| listed.get(at)),
+        None => members(array, interrupt).enumerate().find(|(n, m)| *n == at || m.is_err()).map(|(_, m)| m),
+    };
+    Ok(found.transpose()?.map(|member| member.value))
 }
 
 /// The order of two scalars of `jsonb`.

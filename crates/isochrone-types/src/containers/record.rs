@@ -156,6 +156,27 @@ pub(crate) fn parse(ty: Type, text: &str, settings: &Settings) -> Result<Datum> 
 }
 
 impl Record {
+    /// A row with the same type and names of fields. `None` for one with collations.
+    pub(crate) fn with_values(&self, values: Vec<Datum>) -> Option<Datum> {
+        let shape = match &self.shape {
+            Shape::Anonymous(fields) => Shape::Anonymous(fields.clone()),
+            Shape::Collated(_) => return None,
+            Shape::Named(ty) => Shape::Named(*ty),
+            Shape::Keyed => Shape::Keyed,
+        };
+        make(shape, values).ok()
+    }
+
+    /// Would [`Record::with_values`] give the same for both?
+    pub(crate) fn has_shape_of(&self, other: &Record) -> bool {
+        match (&self.shape, &other.shape) {
+            (Shape::Anonymous(a), Shape::Anonymous(b)) => Arc::ptr_eq(a, b) || a == b,
+            (Shape::Named(a), Shape::Named(b)) => a == b,
+            (Shape::Keyed, Shape::Keyed) => true,
+            _ => false,
+        }
+    }
+
     /// `record`, or its composite type.
     pub fn ty(&self) -> Type {
         match self.shape {

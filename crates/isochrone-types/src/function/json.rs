@@ -4,7 +4,10 @@ use super::args::*;
 use super::registry::*;
 use super::sets::{SetRows, SetSig};
 use crate::containers::array::subscript_error;
-use crate::containers::json::{Kind, Member, Tokens, compare_tokens, members, nesting, read, write};
+use crate::containers::json::binary::Directory;
+use crate::containers::json::{
+    Kind, Member, Tokens, compare_tokens, element, field, length, members, nesting, read, write,
+};
 use crate::{Datum, Error, EvalContext, Result, SqlState, Type};
 
 mod change;
@@ -14,10 +17,7 @@ type Ctx<'a> = EvalContext<'a>;
 const JSON: P = P::T(Type::Json);
 
 fn document(d: &Datum) -> Result<&str> {
-    match d {
-        Datum::Json(s) | Datum::Jsonb(s) => Ok(s.trim_ascii()),
-        _ => Err(Error::internal("a function of JSON got another value")),
-    }
+    d.as_json().map(str::trim_ascii).ok_or_else(|| Error::internal("a function of JSON got another value"))
 }
 
 /// A part of `whole` as a value of its type, or as text.
@@ -27,12 +27,8 @@ fn part(whole: &Datum, value: &str, as_text: bool, c: &Ctx<'_>) -> Result<Datum>
         (_, Kind::String) if as_text => Datum::text(read::string(value, c.settings)?),
         _ if as_text => value.into(),
         (Datum::Json(_), _) => Datum::Json(value.into()),
-        _ => Datum::Jsonb(value.into()),
+        _ => Datum::Jsonb(Directory::of(whole).part(value)),
     })
-}
-
-fn length(value: &str, c: &Ctx<'_>) -> Result<i32> {
-    members(value, &c.settings.interrupt).try_fold(0, |n, m| m.map(|_| n + 1))
 }
 
 /// The first member that passes a test.
@@ -50,30 +46,12 @@ fn find<'a>(
     Ok(None)
 }
 
-/// Unless keys are `unique`, the last of equal ones counts.
-fn field<'a>(object: &'a str, key: &str, unique: bool, c: &Ctx<'_>) -> Result<Option<&'a str>> {
-    let mut found = None;
-    find(object, c, |m| {
-        if read::string(m.key, c.settings)? == key {
-            found = Some(m.value);
-        }
-        Ok(unique && found.is_some())
-    })?;
-    Ok(found)
-}
-
-/// Negative positions count from the end.
-fn element<'a>(array: &'a str, at: i32, c: &Ctx<'_>) -> Result<Option<&'a str>> {
-    let (at, mut positions) = (if at < 0 { at + length(array, c)? } else { at }, 0..);
-    find(array, c, |_| Ok(positions.next() == Some(at)))
-}
-
 /// `->` and `->>`
 fn step<const AS_TEXT: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (value, binary) = (document(&a[0])?, matches!(a[0], Datum::Jsonb(_)));
     let found = match (Kind::of(value), &a[1]) {
-        (Kind::Object, Datum::Text(key)) => field(value, key, binary, c)?,
-        (Kind::Array, Datum::Int4(at)) => element(value, *at, c)?,
+        (Kind::Object, Datum::Text(key)) => field((value, Directory::of(&a[0])), key, binary, c.settings)?,
+        (Kind::Array, Datum::Int4(at)) => element((value, Directory::of(&a[0])), *at, &c.settings.interrupt)?,
         // PostgreSQL keeps a scalar as an array of one.
         (kind, Datum::Int4(0 | -1)) if binary && kind.is_scalar() => Some(value),
         _ => None,
@@ -83,13 +61,16 @@ fn step<const AS_TEXT: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 /// The path is an array, or the other arguments.
 fn path<const AS_TEXT: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let mut value = document(&a[0])?;
+    let (mut value, directory) = (document(&a[0])?, Directory::of(&a[0]));
     for step in if let Datum::Array(steps) = &a[1] { &steps.items } else { &a[1..] } {
         let found = match (Kind::of(value), step.as_str()) {
-            (Kind::Object, Some(key)) => field(value, key, matches!(a[0], Datum::Jsonb(_)), c)?,
-            (Kind::Array, Some(at)) => {
-                at.trim_ascii_start().parse().map_or(Ok(None), |at| element(value, at, c))?
+            (Kind::Object, Some(key)) => {
+                field((value, directory), key, matches!(a[0], Datum::Jsonb(_)), c.settings)?
             }
+            (Kind::Array, Some(at)) => at
+                .trim_ascii_start()
+                .parse()
+                .map_or(Ok(None), |at| element((value, directory), at, &c.settings.interrupt))?,
             _ => None,
         };
         let Some(found) = found else { return Ok(Datum::Null) };
@@ -98,31 +79,34 @@ fn path<const AS_TEXT: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     part(&a[0], value, AS_TEXT, c)
 }
 
-fn contains(x: &str, y: &str, c: &Ctx<'_>) -> Result<bool> {
+fn contains<'a>((x, directory): (&'a str, Directory<'a>), y: &str, c: &Ctx<'_>) -> Result<bool> {
     if Kind::of(x) != Kind::of(y) || Kind::of(x).is_scalar() {
         return Ok(compare_tokens(x, y).is_eq());
     }
-    // The keys of both are in one order, so objects take one pass.
-    let mut own = members(x, &c.settings.interrupt);
+    // The keys of both are in one order, so objects take one pass at most.
+    let (mut own, listed) = (members(x, &c.settings.interrupt), directory.members(x));
     let lacking = find(y, c, |wanted| {
         if wanted.key.is_empty() {
-            return Ok(find(x, c, |m| contains(m.value, wanted.value, c))?.is_none());
+            return Ok(find(x, c, |m| contains((m.value, directory), wanted.value, c))?.is_none());
         }
-        match own.find(|m| !m.as_ref().is_ok_and(|m| m.key != wanted.key)) {
-            Some(m) => Ok(!contains(m?.value, wanted.value, c)?),
-            None => Ok(true),
-        }
+        let found = match &listed {
+            Some(listed) => listed.field(&read::string(wanted.key, c.settings)?, c.settings)?,
+            None => {
+                own.find(|m| !m.as_ref().is_ok_and(|m| m.key != wanted.key)).transpose()?.map(|m| m.value)
+            }
+        };
+        found.map_or(Ok(true), |value| Ok(!contains((value, directory), wanted.value, c)?))
     })?;
     Ok(lacking.is_none())
 }
 
 /// `@>`: at the top, an array contains its scalars.
 fn document_contains(x: &Datum, y: &Datum, c: &Ctx<'_>) -> Result<Datum> {
-    let (x, y) = (document(x)?, document(y)?);
+    let (directory, x, y) = (Directory::of(x), document(x)?, document(y)?);
     if Kind::of(x) == Kind::Array && Kind::of(y).is_scalar() {
-        return Ok(find(x, c, |m| contains(m.value, y, c))?.is_some().into());
+        return Ok(find(x, c, |m| contains((m.value, directory), y, c))?.is_some().into());
     }
-    contains(x, y, c).map(Datum::Bool)
+    contains((x, directory), y, c).map(Datum::Bool)
 }
 
 /// Is this the member's key, or in an array its string?
@@ -140,8 +124,12 @@ fn names(d: &Datum) -> impl Iterator<Item = &str> {
 fn exists<const ALL: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let value = document(&a[0])?;
     for name in names(&a[1]) {
-        let found = is_named(Member { key: "", value }, name, c)?
-            || find(value, c, |m| is_named(m, name, c))?.is_some();
+        c.settings.interrupt.check()?;
+        let found = match Kind::of(value) {
+            Kind::Object => field((value, Directory::of(&a[0])), name, true, c.settings)?.is_some(),
+            Kind::Array => find(value, c, |m| is_named(m, name, c))?.is_some(),
+            _ => is_named(Member { key: "", value }, name, c)?,
+        };
         if found != ALL {
             return Ok(found.into());
         }
@@ -243,7 +231,10 @@ macro_rules! functions {
             sig(concat!($name, "_object"), &[TEXTS, TEXTS], $ty, object::<$binary>),
             sig(concat!($name, "_typeof"), &[$ty], TEXT, |a, _| Ok(Kind::of(document(&a[0])?).name().into())),
             sig(concat!($name, "_array_length"), &[$ty], I4, |a, c| {
-                Ok(length(expect(&a[0], Kind::Array)?, c)?.into())
+                Ok(Datum::Int4(length(
+                    (expect(&a[0], Kind::Array)?, Directory::of(&a[0])),
+                    &c.settings.interrupt,
+                )? as i32))
             }),
             sig(concat!($name, "_extract_path"), &[$ty, TEXT], $ty, path::<false>).variadic(),
             sig(concat!($name, "_extract_path_text"), &[$ty, TEXT], TEXT, path::<true>).variadic(),

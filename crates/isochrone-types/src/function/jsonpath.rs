@@ -19,9 +19,9 @@ fn is_silent(a: &[Datum]) -> bool {
 /// The items, and whether they are all. `any`: one is enough.
 fn find(a: &[Datum], zoned: bool, any: bool, c: &Ctx<'_>) -> Result<(Vec<Datum>, bool)> {
     let (document, variables) = match a {
-        [Datum::Jsonb(document), _] | [Datum::Jsonb(document), _, Datum::Bool(_)] => (document, "{}"),
+        [Datum::Jsonb(document), _] | [Datum::Jsonb(document), _, Datum::Bool(_)] => (document, &"{}".into()),
         [Datum::Jsonb(document), _, Datum::Jsonb(variables), ..] if Kind::of(variables) == Kind::Object => {
-            (document, &**variables)
+            (document, variables)
         }
         _ => return Err(Error::invalid_parameter("\"vars\" argument is not an object")),
     };

@@ -67,7 +67,7 @@ fn json_classes(filter: Option<&Datum>, settings: &Settings) -> Result<Vec<&'sta
 fn to_vector(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (oid, a) = configured(a, c)?;
     let mut document = Document::new(oid, c.settings)?;
-    if let Datum::Json(json) | Datum::Jsonb(json) = &a[0] {
+    if let Some(json) = a[0].as_json() {
         let selected = json_classes(a.get(1), c.settings)?;
         for (class, token) in json_parts(json) {
             match class {
@@ -99,7 +99,7 @@ fn headline(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     let (oid, a) = configured(a, c)?;
     let (configuration, options) = (Configuration::get(oid, c.settings)?, a.get(2).map_or(Ok(""), text)?);
     let highlighter = Highlighter::new(&configuration, Query::of(&a[1]), options, c.settings)?;
-    let (Datum::Json(json) | Datum::Jsonb(json)) = &a[0] else {
+    let Some(json) = a[0].as_json() else {
         return highlighter.headline(text(&a[0])?)?.finish();
     };
     let mut out = Text::new(c.settings);

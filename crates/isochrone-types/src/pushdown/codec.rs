@@ -37,6 +37,11 @@ fn put_column(out: &mut Vec<u8>, column: &Column) {
             put_u64(out, (*id).into());
             put_value(out, absent);
         }
+        Column::Relabeled(id, absent, has_zone) => {
+            out.push(3 + u8::from(*has_zone));
+            put_u64(out, (*id).into());
+            put_value(out, absent);
+        }
         Column::Key(parts) | Column::Entry(parts) => {
             out.push(if matches!(column, Column::Key(_)) { 1 } else { 2 });
             put_list(out, parts, |out, (ty, desc)| {
@@ -122,6 +127,7 @@ impl Input {
             0u8 => Column::Stored(self.number()?, self.value()?),
             1 => Column::Key(self.list(part)?),
             2 => Column::Entry(self.list(part)?),
+            kind @ (3 | 4) => Column::Relabeled(self.number()?, self.value()?, kind == 4),
             _ => return None,
         })
     }

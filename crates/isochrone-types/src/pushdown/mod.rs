@@ -51,6 +51,8 @@ pub type StoredRow<'a> = (&'a [u8], &'a [u8]);
 pub enum Column {
     /// In the value, under this id. The second is what it is where it is absent.
     Stored(u32, Datum),
+    /// The same for a timestamp, which may be stored with or without a time zone. True: it is read with one.
+    Relabeled(u32, Datum, bool),
     /// The last of these parts of the key: type, descending.
     Key(Vec<(Type, bool)>),
     /// The same in the value, which an index entry has as a key.
@@ -172,7 +174,7 @@ impl Program {
     /// The columns that it takes from the value of a row.
     pub fn stored_columns(&self) -> ColumnSet {
         ColumnSet::of(self.columns.iter().filter_map(|column| match column {
-            Column::Stored(id, _) => Some(u64::from(*id)),
+            Column::Stored(id, _) | Column::Relabeled(id, ..) => Some(u64::from(*id)),
             Column::Key(_) | Column::Entry(_) => None,
         }))
     }

@@ -41,7 +41,11 @@ impl<'a> Chunk<'a> {
     /// The rows that pass.
     pub fn select(&'a self, filters: &'a [Expr]) -> Option<Selection<'a>> {
         let stored = |(at, column): (usize, &Column)| {
-            if let Column::Stored(id, _) = column { Some((*id, at)) } else { None }
+            if let Column::Stored(id, _) | Column::Relabeled(id, ..) = column {
+                Some((*id, at))
+            } else {
+                None
+            }
         };
         let mut selection = Selection {
             chunk: self,
@@ -125,7 +129,7 @@ impl<'a> Selection<'a> {
         let decode = || {
             let mut values = Vec::from_iter(rows.iter().map(|_| Datum::Null));
             for &at in &self.rows {
-                let mut rest = if in_value { rows[at].1 } else { rows[at].0 };
+                let mut rest = if in_value { isochrone_base::entry::split(rows[at].1).1 } else { rows[at].0 };
                 for (ty, desc) in parts {
                     values[at] = decode_key(ty, *desc, &mut rest).ok()?;
                 }
@@ -140,7 +144,7 @@ impl<'a> Selection<'a> {
         let (rows, (id, absent)) = (
             self.chunk.rows,
             match self.chunk.columns.get(column)? {
-                Column::Stored(id, absent) => (*id, Cell::of(absent)),
+                Column::Stored(id, absent) | Column::Relabeled(id, absent, _) => (*id, Cell::of(absent)),
                 Column::Key(parts) => return self.key_column(column, parts, false),
                 Column::Entry(parts) => return self.key_column(column, parts, true),
             },
@@ -150,6 +154,13 @@ impl<'a> Selection<'a> {
         for (cell, &at) in cells.iter_mut().zip(&self.rows) {
             if offsets[at] > 0 {
                 *cell = Cell::read(&rows[at].1[offsets[at] as usize..])?;
+            }
+        }
+        if let Column::Relabeled(.., has_zone) = self.chunk.columns[column] {
+            for cell in &mut cells {
+                if let Cell::Int(kind, _) = cell {
+                    *kind = if has_zone { row::tag::TIMESTAMPTZ } else { row::tag::TIMESTAMP };
+                }
             }
         }
         Some(cells)

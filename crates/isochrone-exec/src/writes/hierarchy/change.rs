@@ -1,8 +1,6 @@
 //! UPDATE, DELETE and MERGE of a hierarchy. Each row of the input tells the member and the key of its target,
 //! which is locked there and judged again if it has changed, as in [`crate::writes::targets`].
 
-use std::collections::VecDeque;
-
 use isochrone_base::row::ColumnSet;
 use isochrone_kv::{BatchRead, Lock};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
@@ -69,14 +67,14 @@ pub(super) async fn run(
     kind: &PlanKind,
     writer: &mut Writer<'_>,
     x: &mut Exec<'_>,
-) -> Result<(u64, VecDeque<Batch>), Error> {
+) -> Result<(u64, Returned), Error> {
     let (slots, recheck, returning, distinct, update) = match kind {
         PlanKind::Update(p) => (&p.slots, &p.recheck, p.returning.as_ref(), p.distinct_rows, Some(p)),
         PlanKind::Delete(p) => (&p.slots, &p.recheck, p.returning.as_ref(), p.distinct_rows, None),
         _ => return Err(Error::internal("it is neither UPDATE nor DELETE")),
     };
     let mode = if update.is_some() { Lock::Write } else { Lock::Delete };
-    let (mut returned, mut changed, mut seen) = (Returned::new(returning), 0, FxHashSet::default());
+    let (mut returned, mut changed, mut seen) = (Returned::default(), 0, FxHashSet::default());
     let (mut op, mut batches, mut ready) = (Some(Op::new(kind.root())), Vec::new(), Vec::new());
     while op.is_some() {
         next_round(&mut op, kind.root(), &mut batches, x).await?;
@@ -125,7 +123,7 @@ pub(super) async fn run(
             }
         }
     }
-    Ok((changed, returned.finish()))
+    Ok((changed, returned))
 }
 
 /// MERGE, by the rules of [`crate::writes::merge`]. Gives the number of rows that were written.

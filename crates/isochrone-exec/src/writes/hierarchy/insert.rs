@@ -1,6 +1,6 @@
 //! INSERT and COPY into a partitioned table. ON CONFLICT looks only into the new row's partition (HI3).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use isochrone_plan::batch::Batch;
 use isochrone_plan::hierarchy::Members;
@@ -20,8 +20,8 @@ pub(super) async fn run(
     p: &InsertPlan,
     writer: &mut Writer<'_>,
     x: &mut Exec<'_>,
-) -> Result<(u64, VecDeque<Batch>), Error> {
-    let (mut returned, mut changed) = (Returned::new(p.returning.as_ref()), 0);
+) -> Result<(u64, Returned), Error> {
+    let (mut returned, mut changed) = (Returned::default(), 0);
     let (mut op, mut batches) = (Some(Op::new(&p.source)), Vec::new());
     let rows_max = if !x.plan.calls && crate::writes::insert::may_claim_ahead(p, x) {
         claims::ANNOUNCED_KEYS_MAX
@@ -49,7 +49,7 @@ pub(super) async fn run(
             }
         }
     }
-    Ok((changed, returned.finish()))
+    Ok((changed, returned))
 }
 
 /// Inserts the rows of a COPY that calls no routine. `locate` completes the error of the n-th.
@@ -60,7 +60,7 @@ pub(crate) async fn copy_rows(
     locate: &(dyn Fn(Error, usize) -> Error + Sync),
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    let (writer, returned) = (&mut Writer::new(members), &mut Returned::new(None));
+    let (writer, returned) = (&mut Writer::new(members), &mut Returned::default());
     claim_ahead(rows, writer, x).await?;
     for (n, row) in rows.iter().enumerate() {
         add(p, row, returned, writer, x).await.map_err(|e| locate(e, n))?;

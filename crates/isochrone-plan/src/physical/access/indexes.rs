@@ -185,7 +185,7 @@ impl Planner<'_, '_> {
             is_inverted: !index.method.is_ordered(),
             is_covering: number != 0
                 && index.method.is_ordered()
-                && used.all(|(_, c)| has(c.id) && !key_loses(c.ty)),
+                && used.all(|(_, c)| has(c.id) && !key_loses(c.ty) || index.stores(c.id)),
             predicate,
         })
     }

@@ -168,7 +168,7 @@ impl Cursor {
         self.compute(session, to, to, sink).await?;
         self.position = to.min(self.window.end() + 1);
         if !self.held {
-            self.window.trim(self.position);
+            self.window.trim(self.position)?;
         }
         Ok((to.min(self.window.end()) - from).max(0))
     }
@@ -211,14 +211,15 @@ impl RowSink for Filling<'_> {
         if passed && let Some(sink) = &mut self.sink {
             sink.row(&row[..self.window.width])?;
         }
-        if passed && self.window.rows.is_empty() && bytes > self.window.bytes_max {
-            self.window.note_dropped(row);
+        if passed && self.window.end() == self.window.dropped && bytes > self.window.bytes_max {
+            self.window.rows.skip(row.len());
+            self.window.dropped += 1;
+            self.window.dropped_key = row.get(self.window.width).cloned().unwrap_or_default();
             return Ok(());
         }
-        self.window.memory.grow(bytes)?;
-        self.window.rows.push_back(row.to_vec());
-        self.window.trim(self.wanted);
-        Ok(())
+        self.window.rows.push(row.iter().cloned())?;
+        self.window.bytes += bytes;
+        self.window.trim(self.wanted)
     }
 
     fn copy_data(&mut self, _: &[u8]) -> Result<(), Error> {
@@ -243,6 +244,7 @@ impl RowSink for Filling<'_> {
     /// Only the first run of a portal is repeated, and that keeps no rows.
     fn reset(&mut self) {
         self.window.dropped = 0;
+        self.window.rows.clear();
         if let Some(sink) = &mut self.sink {
             sink.reset();
         }

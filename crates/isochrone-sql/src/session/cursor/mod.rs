@@ -1,6 +1,6 @@
 //! Cursors: portals with a name, made by DECLARE or by the protocol's Bind. FETCH, MOVE and Execute move either kind.
 //!
-//!     row 1 .. dropped | window: kept in memory | not computed yet
+//!     row 1 .. dropped | window: rows kept here | not computed yet
 //!                           ^ position
 //!
 //! Invariants
@@ -11,11 +11,11 @@
 //!        SCROLL, else about the last [`WINDOW_BYTES`]. Beyond it: 55000.
 //!   CU3  A cursor ends with its transaction or savepoint. One WITH HOLD computes its remaining rows at COMMIT and stays.
 //!
-//! Failure: windows are charged to the session's memory (53200). A cursor whose query has failed cannot be moved (55000).
+//! Failure: a large window spills to a temporary file (53100). A cursor whose query has failed cannot be moved (55000).
 
 pub(crate) mod fetch;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
@@ -24,6 +24,7 @@ use isochrone_catalog::session_state::{NAMED_MAX, SessionShared};
 use isochrone_catalog::variables::FieldCollations;
 use isochrone_pgwire::face::{Formats, Outcome};
 use isochrone_types::output::{OutputColumn, RowSink};
+use isochrone_types::spill::RowStore;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::context::SessionContext;
@@ -81,7 +82,8 @@ impl Drop for Cursor {
 }
 
 struct Window {
-    rows: VecDeque<Vec<Datum>>,
+    /// Its first row is number 1.
+    rows: RowStore,
     /// Rows in front of it.
     dropped: i64,
     /// Values of a row that are columns. One more is for WHERE CURRENT OF.
@@ -90,28 +92,28 @@ struct Window {
     dropped_key: Datum,
     /// Rows that the cursor has passed go while it holds more.
     bytes_max: usize,
-    memory: Account,
+    /// Of the rows that it has computed and not dropped.
+    bytes: usize,
 }
 
 impl Window {
     /// The number of the last row computed.
     fn end(&self) -> i64 {
-        self.dropped + self.rows.len() as i64
+        self.rows.len() as i64
     }
 
-    fn trim(&mut self, position: i64) {
-        while self.dropped < position
-            && self.memory.held() > self.bytes_max
-            && let Some(row) = self.rows.pop_front()
-        {
-            self.memory.shrink(row_bytes(&row));
-            self.note_dropped(&row);
+    fn with_row<T>(&self, number: i64, f: impl FnOnce(&[Datum]) -> T) -> Result<T, Error> {
+        if number <= self.dropped { Err(forward_only()) } else { self.rows.with_row(number as usize - 1, f) }
+    }
+
+    fn trim(&mut self, position: i64) -> Result<(), Error> {
+        while self.dropped < position.min(self.end()) && self.bytes > self.bytes_max {
+            let last = |row: &[Datum]| (row_bytes(row), row.get(self.width).cloned().unwrap_or_default());
+            let (bytes, key) = self.with_row(self.dropped + 1, last)?;
+            (self.dropped, self.bytes, self.dropped_key) = (self.dropped + 1, self.bytes - bytes, key);
         }
-    }
-
-    fn note_dropped(&mut self, row: &[Datum]) {
-        self.dropped += 1;
-        self.dropped_key = row.get(self.width).cloned().unwrap_or_default();
+        self.rows.release_before(self.dropped as usize);
+        Ok(())
     }
 
     /// For [`isochrone_catalog::session_objects::Position::set`].
@@ -119,17 +121,14 @@ impl Window {
         if number == self.dropped {
             return (number > 0).then(|| self.dropped_key.clone());
         }
-        let row = self.rows.get(usize::try_from(number - 1 - self.dropped).ok()?)?;
-        Some(row.get(self.width).cloned().unwrap_or_default())
+        (number <= self.end())
+            .then(|| self.with_row(number, |row| row.get(self.width).cloned().unwrap_or_default()).ok())?
     }
 
     /// Gives the rows of these numbers, which have been computed.
     async fn give(&self, numbers: impl Iterator<Item = i64>, sink: &mut dyn RowSink) -> Result<(), Error> {
         for number in numbers {
-            sink.row(
-                &self.rows[usize::try_from(number - 1 - self.dropped).map_err(|_| forward_only())?]
-                    [..self.width],
-            )?;
+            self.with_row(number, |row| sink.row(&row[..self.width]))??;
             sink.ready().await?;
             tokio::task::coop::consume_budget().await;
         }
@@ -227,7 +226,7 @@ impl Cursors {
             CursorOptions { scroll: Some(true), ..CursorOptions::default() },
             "".into(),
         )?;
-        (cursor.window.rows, cursor.window.memory, cursor.tag) = (answer.rows.into(), answer.memory, tag);
+        (cursor.window.rows, cursor.tag) = (answer.rows, tag);
         cursor.collations = collations;
         self.open.insert(name.clone(), cursor);
         Ok(name)
@@ -277,12 +276,12 @@ impl Cursors {
             formats: Formats::All(false),
             number: self.declared,
             window: Window {
-                rows: VecDeque::new(),
+                rows: self.ctx.row_store(),
                 dropped: 0,
                 width,
                 dropped_key: Datum::Null,
                 bytes_max,
-                memory: self.ctx.activity.account(),
+                bytes: 0,
             },
             position: 0,
             tag: None,

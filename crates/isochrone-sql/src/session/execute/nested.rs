@@ -19,10 +19,12 @@ use isochrone_kv::BoxFuture;
 use isochrone_pgwire::face::Outcome;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval};
+use isochrone_sched::Wait;
 use isochrone_syntax::ast::{self, SettingStatement, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::output::RowSink;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use super::lock_table::lock_relations;
@@ -50,6 +52,8 @@ pub(crate) struct Nesting {
     pub cursor: bool,
     depth: usize,
     pub(crate) has_called: bool,
+    /// This is the first attempt at the statement, so its routines may postpone their locks.
+    pub(crate) may_postpone_locks: bool,
     /// NE3.
     pub(crate) committed: bool,
     /// How many of the blocks and routines around forbid COMMIT.
@@ -118,7 +122,7 @@ impl Session {
             return Err(too_deep());
         }
         self.settings.eval().interrupt.check()?;
-        self.transaction();
+        self.allow_postponed_locks();
         self.after_query()?;
         let (mut settings, definer) = (Vec::new(), *self.settings.definer());
         if routine.definer {
@@ -168,10 +172,26 @@ impl Session {
         Ok(())
     }
 
+    /// Begins the transaction, if none has begun.
+    fn allow_postponed_locks(&mut self) {
+        let may = self.nesting.may_postpone_locks;
+        self.transaction().kv.postpone_locks(may);
+    }
+
+    /// After an attempt at the client's statement: others find its rows locked from now on.
+    pub(crate) async fn take_postponed_locks<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+        self.nesting.may_postpone_locks = false;
+        let Some(txn) = self.txn.active_mut().filter(|_| self.nesting.has_called) else { return result };
+        txn.kv.postpone_locks(false);
+        let (outcome, _wait) = (result?, self.ctx.activity.waits_for(Wait::Row));
+        txn.kv.take_postponed_locks().await.map(|()| outcome).map_err(kv_error)
+    }
+
     /// A cancelled statement may be dropped inside a routine, which then never gets to
     /// [`Self::leave_routine`].
     pub(crate) fn leave_dropped_routines(&mut self) {
         self.set_definer(None);
+        self.txn.active_mut().into_iter().for_each(|txn| txn.kv.postpone_locks(false));
         if self.nesting.is_nested() {
             self.nesting.reset(false);
         }
@@ -217,7 +237,7 @@ impl Session {
             self.current.window_end = None;
             self.ctx.db.settle().await?;
             self.txn.set_modes(&mut self.settings, modes)?;
-            self.transaction();
+            self.allow_postponed_locks();
             self.view();
             Ok(())
         })
@@ -285,7 +305,7 @@ impl Session {
             self.nesting.running.plans.push(plan.clone());
             let mut context = ctx.exec(Host::Session(self), &view, &eval);
             context.cancel = settings.interrupt.flag();
-            let mut arguments = Answer::new(1, ctx.activity.account());
+            let mut arguments = Answer::new(1, ctx.row_store());
             let outcome = match plan.procedure {
                 Some(_) => cursor.run_to_sink(&mut context, &mut arguments, 0).await,
                 None => cursor.run_to_sink(&mut context, sink, rows_max).await,
@@ -294,7 +314,7 @@ impl Session {
             self.nesting.snapshots.caller = outer;
             let outcome = outcome?;
             self.after_query()?;
-            if let (Some(procedure), Some(arguments)) = (&plan.procedure, arguments.rows.pop()) {
+            if let (Some(procedure), Some(arguments)) = (&plan.procedure, arguments.rows.pop_last()) {
                 match (invoke(self, &procedure.call, arguments, Vec::new()).await?, &procedure.columns) {
                     (Datum::Record(row), Some(_)) => sink.row(row.values())?,
                     (_, Some(_)) => {

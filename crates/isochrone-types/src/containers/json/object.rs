@@ -62,7 +62,7 @@ impl ObjectShape {
             }
         }
         out.push("}")?;
-        Ok(Datum::Jsonb(out.shared()?))
+        read::canonical(&out)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{DEPTH_MAX, Tokens, write};
-use crate::work::{Room, Text};
+use crate::work::{Room, Text, admit};
 use crate::{Datum, Error, Numeric, Result, Settings, SqlState};
 
 #[cold]
@@ -24,7 +24,14 @@ pub(crate) fn json(text: &str, settings: &Settings) -> Result<Datum> {
 
 /// A `jsonb` of this text.
 pub(crate) fn jsonb(text: &str, settings: &Settings) -> Result<Datum> {
-    Ok(Datum::Jsonb(Reader::read(text, true, settings)?.shared()?))
+    canonical(&Reader::read(text, true, settings)?)
+}
+
+/// A `jsonb` of text that has its form.
+pub(super) fn canonical(text: &Text) -> Result<Datum> {
+    // The directory is at most about as long as the text, and both are copied twice.
+    admit(4 * text.as_str().len(), text.room.settings)?;
+    Ok(Datum::Jsonb(text.as_str().into()))
 }
 
 /// The characters that a string token stands for.
@@ -173,6 +180,8 @@ impl<'a> Reader<'a> {
             "true" | "false" | "null" => self.put(token),
             _ if token.starts_with('"') => self.string(token).map(drop),
             _ if !is_number(token) => Err(invalid(token)),
+            // A short integer is written as it is.
+            _ if token.len() < 19 && token.bytes().all(|b| b.is_ascii_digit()) => self.put(token),
             _ if self.canonical => self.put(&Numeric::parse(token)?.to_string()),
             _ => Ok(()),
         }

@@ -51,7 +51,8 @@ fn scalar(d: &Datum, ty: Type, settings: &Settings) -> Result<String> {
 pub(crate) fn value(d: &Datum, ty: Type, comma: &str, out: &mut Text) -> Result<()> {
     match d {
         Datum::Null => out.push("null"),
-        Datum::Json(s) | Datum::Jsonb(s) => out.push(s),
+        Datum::Json(s) => out.push(s),
+        Datum::Jsonb(s) => out.push(s),
         Datum::Packed(crate::Packed::Hstore, _) => {
             list(["{", ", ", "}"], crate::scalars::packed::hstore::pairs(d), out, |(key, value), out| {
                 string(key, out)?;

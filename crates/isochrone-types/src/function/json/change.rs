@@ -86,13 +86,13 @@ fn change(a: &[Datum], how: Change, c: &Ctx<'_>) -> Result<Datum> {
         let bad = |state, what| Error::new(state, format!("path element at position {n} is {what}"));
         let key = step.as_str().ok_or_else(|| bad(SqlState::NULL_VALUE_NOT_ALLOWED, "null"))?;
         let (found, keyed) = match Kind::of(value) {
-            Kind::Object => (field(value, key, true, c)?, true),
+            Kind::Object => (field((value, Directory::of(&a[0])), key, true, c.settings)?, true),
             Kind::Array => {
                 let at = key
                     .trim_ascii_start()
                     .parse()
                     .map_err(|_| bad(SqlState::INVALID_TEXT_REPRESENTATION, "not an integer"))?;
-                (element(value, at, c)?, false)
+                (element((value, Directory::of(&a[0])), at, &c.settings.interrupt)?, false)
             }
             _ => break,
         };

@@ -5,10 +5,10 @@
 
 use std::cell::Cell;
 use std::cmp::Ordering;
-use std::sync::Arc;
 
 use super::{Accessor, LAST_LEVEL, Node, Path};
-use crate::containers::json::{Kind, compare_tokens, members, read, write};
+use crate::containers::json::binary::Jsonb;
+use crate::containers::json::{Kind, compare_tokens, field, members, read, write};
 use crate::scalars::datetime;
 use crate::text::parse_text;
 use crate::work::{Room, Text};
@@ -16,14 +16,19 @@ use crate::{CastContext, Datum, Error, EvalContext, Numeric, Result, Settings, S
 
 #[derive(Clone)]
 pub(crate) struct Item {
-    pub json: Arc<str>,
+    pub json: Jsonb,
     /// Of a string that `datetime` has read: its value.
     moment: Option<Datum>,
 }
 
 impl Item {
-    fn of(json: impl Into<Arc<str>>) -> Item {
-        Item { json: json.into(), moment: None }
+    fn of(json: impl AsRef<str>) -> Item {
+        Item { json: json.as_ref().into(), moment: None }
+    }
+
+    /// A value in it.
+    fn part(&self, value: &str) -> Item {
+        Item { json: self.json.directory().part(value), moment: None }
     }
 
     fn kind(&self) -> Kind {
@@ -57,7 +62,7 @@ struct Scope<'a> {
     context: &'a EvalContext<'a>,
     root: &'a Item,
     current: &'a Item,
-    variables: &'a str,
+    variables: &'a Jsonb,
     last: i64,
     /// Arrays are wrapped and unwrapped as needed.
     lax: bool,
@@ -81,13 +86,14 @@ impl Path {
     /// The items, and the error of the data that ended them. `any`: in lax mode the first item is enough.
     pub fn find(
         &self,
-        document: &Arc<str>,
-        variables: &str,
+        document: &Jsonb,
+        variables: &Jsonb,
         zoned: bool,
         any: bool,
         context: &EvalContext<'_>,
     ) -> Result<(Vec<Item>, Result<()>)> {
-        let (root, lax, objects) = (&Item::of(document.clone()), !self.strict, &Cell::new(0));
+        let (root, lax, objects) =
+            (&Item { json: document.clone(), moment: None }, !self.strict, &Cell::new(0));
         let scope =
             Scope { context, root, current: root, variables, last: 0, lax, forgiving: lax, zoned, objects };
         let (found, end) = if any { scope.probe(&self.root)? } else { scope.collect(&self.root)? };
@@ -136,7 +142,7 @@ impl<'a> Scope<'a> {
     }
 
     fn each_member(&self, of: &Item, mut f: impl FnMut(Item) -> Result<()>) -> Result<()> {
-        members(&of.json, &self.context.settings.interrupt).try_for_each(|m| f(Item::of(m?.value)))
+        members(&of.json, &self.context.settings.interrupt).try_for_each(|m| f(of.part(m?.value)))
     }
 
     fn unwrapped(&self, item: Item, mut f: impl FnMut(Item) -> Result<()>) -> Result<()> {
@@ -155,14 +161,10 @@ impl<'a> Scope<'a> {
         Ok(if let [only] = &self.operand(node, unwrap)?.items[..] { only.number() } else { None })
     }
 
-    fn member(&self, object: &str, key: &str) -> Result<Option<Item>> {
-        for m in members(object, &self.context.settings.interrupt) {
-            let m = m?;
-            if read::string(m.key, self.context.settings)? == key {
-                return Ok(Some(Item::of(m.value)));
-            }
-        }
-        Ok(None)
+    fn member(&self, object: &Jsonb, key: &str) -> Result<Option<Item>> {
+        let directory = object.directory();
+        let found = field((object, directory), key, true, self.context.settings)?;
+        Ok(found.map(|value| Item { json: directory.part(value), moment: None }))
     }
 
     fn eval(&self, node: &Node, out: &mut Sequence) -> Result<()> {
@@ -452,7 +454,7 @@ fn moment(value: Datum, shown: &Datum, offset: &str, settings: &Settings) -> Res
     let mut json = Text::new(settings);
     write::value(shown, shown.natural_type(), ",", &mut json)?;
     Ok(Item {
-        json: format!("{}{offset}\"", json.as_str().trim_end_matches('"')).into(),
+        json: format!("{}{offset}\"", json.as_str().trim_end_matches('"')).as_str().into(),
         moment: Some(value),
     })
 }
