@@ -91,8 +91,8 @@ def open_sides(nodes: Cluster, postgres_port: int, database: str, schema: str) -
             session.require(sql)
         session.set("statement_timeout", "10s")
     if len(nodes.ports()) > 1:
-        for (shard,) in ours.require("SELECT shard_id FROM isochrone.shards WHERE leader <> 2"):
-            nodes.operate("shard", "transfer", shard.decode(), "2")
+        for (shard,) in ours.require("SELECT shard FROM isochrone.shards WHERE leader <> 2"):
+            ours.require(f"ALTER SHARD {shard.decode()} TRANSFER LEADER TO 2")
     ((backend,),) = theirs.require("SELECT pg_backend_pid()")
     return Side(ours, nodes.pids(), lambda: sent_messages(nodes.ports("http")[0])), Side(theirs, [int(backend)])
 

@@ -48,6 +48,7 @@ pub mod registers;
 pub mod regrouping;
 pub mod repairs;
 pub mod round_trips;
+pub mod row_by_row;
 pub mod sequences;
 pub mod sessions;
 pub mod slots;

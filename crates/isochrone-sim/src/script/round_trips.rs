@@ -20,9 +20,9 @@ use crate::workload::sql::Client;
 /// From node to node and back. Disks take up to 2 ms beside it.
 pub const ROUND_TRIP: Duration = Duration::from_millis(50);
 /// The gateway that is asked.
-const GATEWAY: NodeId = NodeId(1);
+pub(super) const GATEWAY: NodeId = NodeId(1);
 /// Who leads where leaders are remote.
-const ELSEWHERE: NodeId = NodeId(2);
+pub(super) const ELSEWHERE: NodeId = NodeId(2);
 /// Shards that the widest transaction writes.
 const SHARDS: u64 = 100;
 /// Leases of what is read are renewed while it is read: a shard is warm after this.
@@ -67,7 +67,7 @@ fn key(n: u64) -> Key {
 }
 
 /// Shards placed, links slow, and everything quiet.
-fn stage(seed: u64, remote: bool) -> Result<Stage, String> {
+pub(super) fn stage(seed: u64, remote: bool) -> Result<Stage, String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     let splits: Vec<Key> = (0..SHARDS).map(key).collect();
     stage.play(GATEWAY, "shards are split", |node| async move {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use isochrone_sim::script::round_trips::{
     Cost, ROUND_TRIP, Statement, external_commit, lock_of_a_changed_row, measure, of_sql,
 };
+use isochrone_sim::script::row_by_row;
 
 #[test]
 fn one_quorum_round_for_every_commit() {
@@ -74,4 +75,36 @@ fn a_write_by_key_takes_two_round_trips() {
 #[test]
 fn a_changed_row_is_locked_and_read_in_one_round_trip() {
     assert_eq!(lock_of_a_changed_row(1), Ok(1));
+}
+
+const STATEMENTS_OF_MANY_ROWS: [&str; 7] = [
+    "INSERT INTO parent SELECT 2 * g, NULL, 0 FROM generate_series(1, 2000) g ON CONFLICT (id) DO UPDATE SET n = 1",
+    "INSERT INTO parent SELECT -g, md5((2 * g)::text) FROM generate_series(1, 2000) g ON CONFLICT (name) DO UPDATE SET n = 1",
+    "INSERT INTO parent SELECT -g, md5((2 * g)::text) FROM generate_series(1, 2000) g ON CONFLICT DO NOTHING",
+    "DELETE FROM parent",
+    "INSERT INTO child SELECT -g, g FROM generate_series(1, 2000) g",
+    "SELECT max((SELECT max(c.id) FROM child c WHERE c.parent BETWEEN p.id AND p.id + 1)) FROM parent p",
+    "SELECT max(name) FROM child c, LATERAL (SELECT name FROM parent WHERE id >= c.parent ORDER BY id LIMIT 1) p",
+];
+
+#[test]
+fn a_statement_of_many_rows_takes_few_round_trips() {
+    for level in ["SERIALIZABLE", "REPEATABLE READ", "READ COMMITTED"] {
+        let trips = row_by_row::round_trips(1, level, &STATEMENTS_OF_MANY_ROWS).unwrap();
+        assert!(trips.iter().all(|trips| *trips < row_by_row::ROWS / 40), "{level}: {trips:?}");
+    }
+}
+
+/// LA4. The first rows of a loop go one by one.
+#[test]
+fn triggers_and_loops_take_few_round_trips_above_read_committed() {
+    let statements = [
+        "INSERT INTO booking SELECT * FROM child",
+        "DO $$ BEGIN FOR i IN 1..2000 LOOP INSERT INTO child VALUES (-i, i * 7919 % 2000 + 1); END LOOP; END $$",
+        "DO $$ DECLARE c record; BEGIN FOR c IN TABLE child LOOP PERFORM name FROM parent WHERE id = c.parent; END LOOP; END $$",
+    ];
+    for level in ["SERIALIZABLE", "REPEATABLE READ"] {
+        let trips = row_by_row::round_trips(1, level, &statements).unwrap();
+        assert!(trips.iter().all(|trips| *trips < row_by_row::ROWS / 10), "{level}: {trips:?}");
+    }
 }

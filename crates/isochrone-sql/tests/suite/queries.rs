@@ -466,3 +466,8 @@ async fn a_literal_of_in_may_fit_only_the_common_type() {
     c.ok(&format!("CREATE VIEW v AS {query}")).await;
     assert_eq!(c.rows(&format!("{query} UNION ALL TABLE v")).await, ["t|f", "t|f"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn long_values_and_included_columns() {
+    as_recorded("long_values").await;
+}

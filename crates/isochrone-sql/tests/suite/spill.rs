@@ -106,3 +106,43 @@ async fn the_disk_has_a_bound_and_a_cursor_that_is_closed_gives_it_back() {
     assert!(c.run("select s || g from t, generate_series(1, 9) g order by 1").await.contains("ERROR 53100"));
     assert_eq!(temp.bytes(), 0);
 }
+
+/// Each keeps more rows than a share holds, and gives few.
+const KEPT: &[&str] = &[
+    "select sum(n), max(s), max(l) from (select s, row_number() over () n, lag(s, 9000) over () l from t) q",
+    "select sum(m), max(s) from (select s, sum(id) over (order by id rows between 9 preceding and 9 following) m from t) q",
+    "with l as (select *, row(id, s) r from t) select (select count(*) from l), max(s), max(to_jsonb(r)->>'f2') from l",
+    "select count(distinct s), count(distinct s || id % 2), sum(distinct id), count(distinct (k, s)) from t",
+    "select id % 3, count(distinct left(s, 4) || repeat('y', 200)) from t group by 1 order by 1",
+    "create function walk() returns bigint language plpgsql as
+     $$ declare r record; n bigint := 0; begin for r in select * from t loop n := n + r.id + length(r.s); end loop; return n; end $$",
+    "select walk()",
+    "begin",
+    "declare held scroll cursor with hold for select * from t order by id",
+    "commit",
+    "fetch last from held",
+    "fetch absolute 15000 from held",
+    "fetch backward 2 from held",
+    "close held",
+    "with u as (update t set k = id returning *) select sum(k), max(s) from u",
+    "create table seen (n bigint, s text)",
+    "create function see() returns trigger language plpgsql as
+     $$ begin if new.id % 9000 = 0 then insert into seen values (new.k - old.k, new.s); end if; return null; end $$",
+    "create function see_all() returns trigger language plpgsql as
+     $$ begin insert into seen select sum(k), max(s) from changed; return null; end $$",
+    "create trigger a after update on t for each row execute function see()",
+    "create trigger b after update on t referencing new table changed for each statement execute function see_all()",
+    "update t set k = 2 * k",
+    "select * from seen order by n",
+];
+
+#[tokio::test]
+async fn rows_that_are_kept_for_later_spill_too() {
+    let (mut large, (mut small, _, temp)) = (Client::new(&database()).await, spilling(u64::MAX).await);
+    large.ok(TABLES).await;
+    for sql in KEPT {
+        let (expected, got) = (large.run(sql).await, small.run(sql).await);
+        assert!(!got.contains("ERROR") && got == expected, "{sql}: {got} for {expected}");
+    }
+    assert_eq!(temp.bytes(), 0);
+}
