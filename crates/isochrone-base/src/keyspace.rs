@@ -43,6 +43,8 @@ pub const NOTIFICATION: [u8; 2] = [SYSTEM, b'q'];
 pub const SEQUENCE_STATES: u32 = 3;
 /// Table ids from here on are the users'.
 pub const FIRST_USER_TABLE: u32 = 100;
+/// The ids of temporary tables, which each node gives out for itself. Their rows are in no shard.
+pub const TEMPORARY_TABLES: std::ops::Range<u32> = 0xa000_0000..LARGE_OBJECTS;
 /// The large objects of a database have this table id plus the database's oid, which is below 2^30.
 pub const LARGE_OBJECTS: u32 = 0xb000_0000;
 /// The table id of transactions' journals. They lie behind all tables, so a small database still has one shard.
@@ -105,6 +107,12 @@ pub fn table_of(key: &[u8]) -> Option<u32> {
         [TABLE, a, b, c, d, ..] => Some(u32::from_be_bytes([*a, *b, *c, *d])),
         _ => None,
     }
+}
+
+/// The temporary table that a key belongs to.
+#[inline]
+pub fn temporary_table_of(key: &[u8]) -> Option<u32> {
+    table_of(key).filter(|table| TEMPORARY_TABLES.contains(table))
 }
 
 /// The rows of a user's table and the entries of its secondary indexes.

@@ -135,7 +135,7 @@ pub async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, 
     u32::try_from(n)
         .ok()
         .and_then(|n| n.checked_add(FIRST_USER_TABLE))
-        .filter(|first| first.saturating_add(count) <= isochrone_base::keyspace::LARGE_OBJECTS)
+        .filter(|first| first.saturating_add(count) <= isochrone_base::keyspace::TEMPORARY_TABLES.start)
         .ok_or_else(|| Error::internal("out of table ids"))
 }
 
@@ -143,7 +143,7 @@ pub async fn new_table_ids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, 
 pub async fn table_ids_given(store: &dyn KvStore) -> Result<std::ops::Range<u32>, Error> {
     let row = isochrone_jobs::state::get(store, &table_id_counter()).await?;
     let end = kv::counter_value(row.as_ref()).map_err(kv_error)?.saturating_add(FIRST_USER_TABLE.into());
-    Ok(FIRST_USER_TABLE..end.min(isochrone_base::keyspace::LARGE_OBJECTS.into()) as u32)
+    Ok(FIRST_USER_TABLE..end.min(isochrone_base::keyspace::TEMPORARY_TABLES.start.into()) as u32)
 }
 
 /// An id for an index of this table, `at_least` as high as given, never given out before: what a transaction that did

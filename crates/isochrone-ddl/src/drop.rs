@@ -286,7 +286,7 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
             in_order.push(child.oid);
         }
         let mut next = TableDescriptor::clone(&table);
-        next.table_id = ctx.fresh_table_id().await?;
+        next.table_id = ctx.fresh_table_id_in(&table.schema).await?;
         next.row_estimate = 0;
         // Nothing is left that a building index would have to be filled with, but its builder decides that.
         ctx.put_table(next)?;

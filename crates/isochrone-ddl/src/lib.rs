@@ -103,7 +103,7 @@ pub enum Action {
     ForgetSequence(u32),
     /// A temporary sequence is gone.
     RemoveSequence(u32),
-    /// Delete the marker of a temporary relation that is gone.
+    /// Delete the marker of a temporary sequence that is gone.
     RemoveMarker(isochrone_base::Key),
 }
 
@@ -122,6 +122,8 @@ pub struct DdlState {
     pub own_role: Option<(isochrone_base::Key, isochrone_kv::Lock)>,
     /// The session's temporary schema, as the transaction has it.
     pub temporary: Option<Arc<TemporarySchema>>,
+    /// The rows of the temporary tables that it has made, by table id. They last at least until its end.
+    pub temporary_rows: std::collections::BTreeMap<u32, isochrone_kv::TemporaryRows>,
     /// Temporary schemas that it discarded: their rows are removed after its end.
     pub discarded: Vec<Arc<TemporarySchema>>,
     /// The catalog before the running statement changed it, until [`access::settle`] has looked at the difference.

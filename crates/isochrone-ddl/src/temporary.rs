@@ -10,7 +10,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_gateway::journal::{Journal, enrol};
-use isochrone_gateway::temporary::{Stored, TemporarySchema};
+use isochrone_gateway::temporary::TemporarySchema;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
@@ -22,11 +22,12 @@ use crate::{Action, DdlContext, DdlState, drop};
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
 const DECODED_BYTES: usize = 24;
 
-fn stored_of(descriptor: &Descriptor) -> Option<Stored> {
+/// The id of a table's rows, and the counter of a sequence.
+fn state_of(descriptor: Option<&Descriptor>) -> (Option<u32>, Option<u32>) {
     match descriptor {
-        Descriptor::Table(table) if table.plain_view().is_none() => Some(Stored::Rows(table.table_id)),
-        Descriptor::Sequence(sequence) => Some(Stored::Sequence(sequence.counter)),
-        _ => None,
+        Some(Descriptor::Table(table)) if table.plain_view().is_none() => (Some(table.table_id), None),
+        Some(Descriptor::Sequence(sequence)) => (None, Some(sequence.counter)),
+        _ => (None, None),
     }
 }
 
@@ -65,6 +66,18 @@ impl DdlContext<'_> {
         self.require_version(CATALOG, "a temporary object")?;
         let schema = TemporarySchema::new(self.db, self.database.oid).await?;
         Ok(self.state.temporary.insert(Arc::new(schema)).name())
+    }
+
+    /// [`DdlContext::fresh_table_id`] for a table in this schema, which may be the temporary one.
+    pub(crate) async fn fresh_table_id_in(&mut self, schema: &str) -> Result<u32, Error> {
+        if !is_temporary(schema) {
+            return self.fresh_table_id().await;
+        }
+        let rows = self.store().new_temporary_table();
+        let id = rows.table_id;
+        self.state.fresh.insert(id);
+        self.state.temporary_rows.insert(id, rows);
+        Ok(id)
     }
 
     pub(crate) fn edit_temporary(&mut self, change: impl FnOnce(&mut TemporarySchema)) {
@@ -111,25 +124,33 @@ impl DdlContext<'_> {
         let mut memory = self.db.env().memory.account();
         memory.grow(row.as_ref().map_or(0, Vec::len) * DECODED_BYTES)?;
         let new = row.map(|row| codec::decode(row.into())).transpose()?;
+        let (old_rows, old_counter) = state_of(schema.objects.get(&key).map(|object| &object.0));
+        let (new_rows, new_counter) = state_of(new.as_ref());
         // TM2.
-        let (before, after) =
-            (schema.objects.get(&key).and_then(|o| stored_of(&o.0)), new.as_ref().and_then(stored_of));
-        for (stored, value) in [(before, None), (after, Some(Bytes::new()))] {
-            let Some(stored) = stored.filter(|_| before != after) else { continue };
-            if let Stored::Sequence(oid) = stored {
-                let actions =
-                    if value.is_none() { &mut self.state.on_commit } else { &mut self.state.on_rollback };
-                actions.push(Action::RemoveSequence(oid));
-            }
-            match value {
-                // After a commit with an unknown outcome, the session goes on using these rows.
-                None => self.state.on_commit.push(Action::RemoveMarker(schema.marker(stored))),
-                value => self.txn.put(schema.marker(stored), value).map_err(kv_error)?,
-            }
+        if let Some(counter) = old_counter.filter(|_| old_counter != new_counter) {
+            // After a commit with an unknown outcome, the session goes on using this counter.
+            self.state
+                .on_commit
+                .extend([Action::RemoveSequence(counter), Action::RemoveMarker(schema.marker(counter))]);
         }
-        self.edit_temporary(|schema| match new {
-            Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory))),
-            None => _ = schema.objects.remove(&key),
+        if let Some(counter) = new_counter.filter(|_| old_counter != new_counter) {
+            self.state.on_rollback.push(Action::RemoveSequence(counter));
+            self.txn.put(schema.marker(counter), Some(Bytes::new())).map_err(kv_error)?;
+        }
+        let rows_of = |id| {
+            let rows = schema.rows.get(&id).or(self.state.temporary_rows.get(&id)).cloned();
+            rows.ok_or_else(|| Error::internal("a temporary table has rows in the store"))
+        };
+        let rows = new_rows.map(rows_of).transpose()?;
+        self.edit_temporary(|schema| {
+            if let Some(id) = old_rows {
+                schema.rows.remove(&id);
+            }
+            schema.rows.extend(rows.map(|rows| (rows.table_id, rows)));
+            match new {
+                Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory))),
+                None => _ = schema.objects.remove(&key),
+            }
         });
         Ok(false)
     }

@@ -1,12 +1,13 @@
 //! The temporary schema of a session. Its descriptors live in the session's memory and are laid over the committed catalog,
-//! so DDL on them takes no lock and tells no other gateway. Rows and counters are stored as those of other relations are.
+//! so DDL on them takes no lock and tells no other gateway. The rows of its tables stay at this node.
+//! The counters of its sequences are stored as all others are.
 //!
-//!     table 4: node, oid of the schema, kind, id      a *marker*, with an empty value: see [`Stored`]
+//!     table 4: node, oid of the schema, kind, id      a *marker*, with an empty value: see `Stored`
 //!
 //! Invariants
 //!   TM1  No stored descriptor refers to a temporary object.
-//!   TM2  What a committed temporary relation has in the store has a marker, which the same transaction wrote.
-//!        The marker stays until the session knows that the relation is dropped.
+//!   TM2  A committed temporary sequence has a marker, which the same transaction wrote.
+//!        The marker stays until the session knows that the sequence is dropped.
 //!   TM3  What markers name is removed when their session ends; failing that, by the next sweep of their node, or of any node
 //!        once theirs has been dead for [`DEAD_US`].
 //!
@@ -24,7 +25,7 @@ use isochrone_catalog::descriptor::SchemaDescriptor;
 use isochrone_catalog::schemas::ALIAS;
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_env::Timer;
-use isochrone_kv::{Isolation, KvStore, ScanOptions, TxnOptions};
+use isochrone_kv::{Isolation, KvStore, ScanOptions, TemporaryRows, TxnOptions};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
@@ -39,8 +40,8 @@ const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: 1_000 };
 
 /// What a marker names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stored {
-    /// The rows under a table id.
+pub(crate) enum Stored {
+    /// The rows under a table id. Only releases up to cluster version 3 have stored them.
     Rows(u32),
     /// The state of a sequence, by its counter.
     Sequence(u32),
@@ -96,6 +97,8 @@ pub struct TemporarySchema {
     database: u32,
     /// Its objects by the keys that they would have in the store, and the memory that they take.
     pub objects: BTreeMap<Key, Arc<(Descriptor, Account)>>,
+    /// The rows of its tables, by table id.
+    pub rows: BTreeMap<u32, TemporaryRows>,
     /// Tables (oids) that are ON COMMIT DROP (true) or ON COMMIT DELETE ROWS.
     pub on_commit: BTreeMap<u32, bool>,
     merged: Merged,
@@ -112,6 +115,7 @@ impl TemporarySchema {
             guard,
             database,
             objects: BTreeMap::new(),
+            rows: BTreeMap::new(),
             on_commit: BTreeMap::new(),
             merged: Merged::default(),
         })
@@ -127,13 +131,9 @@ impl TemporarySchema {
         format!("{ALIAS}_{}", self.oid())
     }
 
-    /// The key of a marker.
-    pub fn marker(&self, stored: Stored) -> Key {
-        let (kind, id) = match stored {
-            Stored::Rows(id) => (0u32, id),
-            Stored::Sequence(oid) => (1, oid),
-        };
-        [&self.guard.prefix[..], &kind.to_be_bytes(), &id.to_be_bytes()].concat()
+    /// The key of the marker of a sequence with this counter.
+    pub fn marker(&self, counter: u32) -> Key {
+        [&self.guard.prefix[..], &1u32.to_be_bytes(), &counter.to_be_bytes()].concat()
     }
 
     /// The catalog of a database as the owner of `this` sees it. The same one for as long as neither changes.

@@ -37,7 +37,7 @@ pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, Txn
 pub use read::{BatchRead, Computed, Found, Offer, Page, Read, ReadAs, ScanOptions, Validate};
 pub use sort::by_key::{Sorted, Sorter};
 pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow};
-pub use store::{Backfill, Gateway, KvStore, Told};
+pub use store::{Backfill, Gateway, KvStore, TemporaryRows, Told};
 pub use temp::{Extent, TempFile, TempSpace, damaged};
 pub use txn::{Claim, Get, KvTxn, Savepoint, StatementSnapshot, Write};
 

@@ -114,6 +114,9 @@ pub trait KvStore: Send + Sync {
     /// May this node's time be behind the others' (H8)? It ends with the next comparison of clocks: within a
     /// second, or in [`KvStore::out_of_service`].
     fn time_may_be_behind(&self) -> bool;
+    /// A new table id whose rows stay at this node, without a log. They have no versions and no locks, so only one
+    /// transaction at a time may write them.
+    fn new_temporary_table(&self) -> TemporaryRows;
     /// Where queries keep rows that do not fit in memory. `None`: nowhere.
     fn temp_space(&self) -> Option<&Arc<TempSpace>>;
     /// Where shards are, and where they shall be. `None`: this store has no nodes.
@@ -141,4 +144,13 @@ pub trait KvStore: Send + Sync {
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
     /// Moves the clock up to that of another gateway. `Err`: that one is too far ahead.
     fn update_clock(&self, theirs: Timestamp) -> Result<(), Error>;
+}
+
+/// The rows of a temporary table. They are removed with the last copy of this.
+#[derive(Clone, Debug)]
+pub struct TemporaryRows {
+    /// In [`isochrone_base::keyspace::TEMPORARY_TABLES`].
+    pub table_id: u32,
+    /// What removes them when it is dropped.
+    pub owner: Arc<dyn std::fmt::Debug + Send + Sync>,
 }

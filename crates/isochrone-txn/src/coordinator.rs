@@ -82,6 +82,7 @@ pub struct Coordinator {
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
     pub(crate) backlogs: crate::changes::Backlogs,
+    pub(crate) temporary: crate::temporary::TemporaryTables,
     pub(crate) hot_rows: HotRows,
     pub(crate) hot_indexes: HotIndexes,
     /// Rows that comparisons mostly find changed, in columns that were not read.
@@ -116,6 +117,7 @@ impl Coordinator {
             broken: OnceLock::new(),
             commits: 0.into(),
             backlogs: Default::default(),
+            temporary: Default::default(),
             hot_rows: HotRows::default(),
             hot_indexes: HotIndexes::default(),
             changing: HotRows::default(),

@@ -4,6 +4,7 @@
 //!     txn         a transaction: its snapshot, reads, writes, locks and batched reads
 //!     contention  blocks that keep aborting each other wait in a queue instead
 //!     spill       the writes of a large transaction, in temporary files
+//!     temporary   the rows of temporary tables, which stay at this node
 //!     commit      COMMIT: pieces, prepares, decision, what the client hears
 //!     comparison  validation by column, of rows that have changed
 //!     stage       COMMIT of large transactions, whose writes go ahead of it
@@ -35,6 +36,7 @@ pub mod retry;
 mod spill;
 mod stage;
 pub mod store;
+mod temporary;
 mod txn;
 
 pub use commit::PIECE_BYTES_MAX;

@@ -19,6 +19,7 @@ use isochrone_kv::{
 use crate::commit::{Request, commit_request};
 use crate::coordinator::Coordinator;
 use crate::retry::{Retriable, retry};
+use crate::temporary::table_of_range;
 
 /// Bytes of keys and values in one batch of a bulk write, about. Small, as pieces of large transactions are:
 /// commits of others wait for one at most.
@@ -121,6 +122,7 @@ impl Store {
 
     async fn write_all(&self, rows: Vec<(Key, Value)>, backfill: Option<Backfill>) -> Result<(), Error> {
         let coordinator = &self.coordinator;
+        let rows = coordinator.temporary.write(rows).await?;
         let (mut left, mut under_way) = (batches(coordinator, rows).into_iter(), FuturesUnordered::new());
         let mut result = Ok(());
         loop {
@@ -234,7 +236,14 @@ impl KvStore for Store {
     }
 
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>> {
-        self.services.clear_range(range)
+        match table_of_range(&range) {
+            Some(id) => Box::pin(async move { self.coordinator.temporary.clear(id, &range).await }),
+            None => self.services.clear_range(range),
+        }
+    }
+
+    fn new_temporary_table(&self) -> isochrone_kv::TemporaryRows {
+        self.coordinator.temporary.create(&self.coordinator.config, self.now())
     }
 
     fn add_counter<'a>(&'a self, key: Key, n: u64) -> BoxFuture<'a, Result<u64, Error>> {

@@ -63,6 +63,7 @@ mod pushdown;
 mod reading;
 mod requests;
 mod snapshot;
+mod temporary_rows;
 mod writes;
 
 use std::sync::Arc;
@@ -96,6 +97,8 @@ struct Txn {
     writes: Writes,
     locks: Locks,
     postponed: postponed::Postponed,
+    /// What COMMIT will apply to temporary tables.
+    temporary_changes: Vec<crate::spill::table::Change>,
     index_checks: IndexChecks,
     failure: Failure,
     /// What the running request wants of its rows.
@@ -126,6 +129,7 @@ impl Coordinator {
             writes: Writes::default(),
             locks: Locks::default(),
             postponed: Default::default(),
+            temporary_changes: Vec::new(),
             index_checks: IndexChecks::new(snapshot.ts()),
             failure: Failure::permanent(error),
             columns: ColumnSet::ALL,

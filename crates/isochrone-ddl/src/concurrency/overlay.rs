@@ -309,8 +309,9 @@ impl DdlContext<'_> {
         let (after, mut ids) = (self.root(), BTreeSet::new());
         self.state.on_commit.retain(|action| {
             let Action::ClearTable(id) = action else { return true };
-            ids.insert(*id);
-            false
+            let is_temporary = isochrone_base::keyspace::TEMPORARY_TABLES.contains(id);
+            ids.extend((!is_temporary).then_some(*id));
+            is_temporary
         });
         if !ids.is_empty() {
             let before = self.state.base.as_ref().unwrap_or(&after);

@@ -268,7 +268,7 @@ pub(crate) async fn fresh_copy(
     table: &TableDescriptor,
 ) -> Result<TableDescriptor, Error> {
     let mut next = TableDescriptor::clone(table);
-    next.table_id = ctx.fresh_table_id().await?;
+    next.table_id = ctx.fresh_table_id_in(&table.schema).await?;
     ctx.state.on_commit.push(Action::ClearTable(table.table_id));
     Ok(next)
 }

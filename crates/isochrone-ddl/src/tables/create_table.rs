@@ -633,7 +633,7 @@ async fn create_from_parts(
     ctx.catalog().check_free(&schema, &name)?;
     let oid = store::new_oid(ctx.store()).await?;
     ctx.state.made.insert(oid);
-    let table_id = ctx.fresh_table_id().await?;
+    let table_id = ctx.fresh_table_id_in(&schema).await?;
 
     let mut table = TableDescriptor {
         oid,

@@ -90,19 +90,16 @@ fn expect_indexes(stage: &mut Stage, invariant: &str, wanted: usize) -> Result<(
     }
 }
 
-/// A sweep spares an open load and a temporary table. When their gateway is cut off, it removes the load,
+/// A sweep spares an open load. When its gateway is cut off, it removes the load,
 /// which then cannot commit.
 pub fn sweep_beside_a_load(seed: u64) -> Result<(), String> {
     let mut stage = open(seed, BULK_ROWS)?;
-    let loader = session(
-        &mut stage,
-        &["CREATE TEMP TABLE own AS SELECT 1", "BEGIN", "CREATE INDEX ON t (n)", REWRITE],
-    )?;
+    let loader = session(&mut stage, &["BEGIN", "CREATE INDEX ON t (n)", REWRITE])?;
     sweep(&mut stage)?;
-    expect_indexes(&mut stage, "SW1", 5)?;
+    expect_indexes(&mut stage, "SW1", 4)?;
     stage.cut_off(WRITER, true);
     sweep(&mut stage)?;
-    expect_indexes(&mut stage, "SW2", 2)?;
+    expect_indexes(&mut stage, "SW2", 1)?;
     stage.cut_off(WRITER, false);
     stage.wait(Duration::from_secs(5))?;
     match commit(&mut stage, loader) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use isochrone_base::KeyRange;
+use isochrone_base::keyspace::{TEMPORARY_TABLES, table_prefix};
 use isochrone_gateway::temporary::sweep_all;
 use isochrone_kv::ScanOptions;
 
@@ -58,4 +59,52 @@ async fn rows_go_with_their_session_or_after_a_restart() {
     assert_ne!(stored_keys(&db).await, 0);
     sweep_all(&database_over(db.store().clone())).await.unwrap();
     assert_eq!(stored_keys(&db).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_stay_out_of_the_shards_whatever_their_number() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create table p (k int primary key); create temp table t (k int primary key, u int unique, v text)")
+        .await;
+    let load = "insert into t select n, -n, repeat('v', 1000) from generate_series";
+    for step in [
+        &format!("{load}(1, 10) n"),
+        &format!("begin; {load}(11, 40000) n; insert into p values (1); commit"),
+        &format!(
+            "begin; savepoint s; insert into p values (2); rollback to s; {load}(40001, 80000) n; commit"
+        ),
+        "begin; delete from t where k > 10; insert into p values (3); rollback",
+        "delete from t where k % 2 = 0",
+        "alter table t alter u type bigint using u - 1",
+        "create index i on t ((k % 1000))",
+        "begin; insert into p values (4); update t set v = 'new' where k % 1000 = 1; commit",
+        "drop index i",
+    ] {
+        c.ok(step).await;
+    }
+    let sums = "select count(*), sum(k + u), count(*) filter (where v = 'new') from t";
+    assert_eq!(c.rows(sums).await, ["40000|-40000|80"]);
+    assert_eq!(c.rows("select k from t where u = -70002").await, ["70001"]);
+    assert_eq!(c.rows("select k from t order by k desc limit 2").await, ["79999", "79997"]);
+    assert!(c.run("insert into t values (0, -70002)").await.contains("23505"));
+    assert_eq!(c.rows("select k from p").await, ["1", "4"]);
+    let (mut txn, options) =
+        (db.store().begin(Default::default()), ScanOptions { reverse: false, rows_max: 1 });
+    let [start, end] = [TEMPORARY_TABLES.start, TEMPORARY_TABLES.end].map(table_prefix);
+    assert_eq!(txn.scan(&KeyRange::new(start, end), options).await.unwrap().rows, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_commit_leaves_the_rows_as_they_were() {
+    let db = database();
+    let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+    a.ok("create table p (k int primary key); create temp table t (k int); insert into t values (1)").await;
+    for c in [&mut a, &mut b] {
+        c.ok("begin isolation level serializable; select count(*) from p").await;
+    }
+    a.ok("update t set k = 2; insert into p values (1)").await;
+    b.ok("insert into p values (2); commit").await;
+    assert!(a.run("commit").await.contains("40001"));
+    assert_eq!(a.rows("select k from t").await, ["1"]);
 }

@@ -16,6 +16,7 @@
 //! Failure: after [`Error::TempFile`] writes may be lost, and the transaction cannot commit.
 
 mod run;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 

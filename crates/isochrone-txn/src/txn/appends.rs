@@ -21,10 +21,13 @@ impl Txn {
     }
 
     fn find_lane(&self, table: u32, number: i64) -> Option<i64> {
-        if !self.cx.has(version::RANGE_SETS) {
+        if !self.cx.has(version::RANGE_SETS) || keyspace::TEMPORARY_TABLES.contains(&table) {
             return None;
         }
-        let is_host = |key: &&[u8]| keyspace::user_index_of(key).is_some_and(|(of, _)| of != table);
+        let is_host = |key: &&[u8]| {
+            keyspace::user_index_of(key)
+                .is_some_and(|(of, _)| of != table && of < keyspace::TEMPORARY_TABLES.start)
+        };
         let all = KeyRange::all();
         let host = self.writes.buffer.keys(&all).take(LOOKED_AT_MAX).find(is_host)?;
         if let Some(sampler) = self.cx.coordinator.sampler.get() {

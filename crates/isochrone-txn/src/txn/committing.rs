@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use isochrone_base::keyspace::temporary_table_of;
 use isochrone_base::{Key, KeyRange, Timestamp, bank};
 use isochrone_kv::buffer::Buffered;
 use isochrone_kv::key_map::KeyMap;
@@ -62,6 +63,9 @@ fn writes(txn: &Txn, written: KeyMap<Buffered>) -> impl ExactSizeIterator<Item =
 
 /// Stages the writes of a large transaction; see [`isochrone_kv::KvTxn::stage`].
 pub(super) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
+    if txn.writes.has_temporary && txn.writes.is_large(&txn.cx) {
+        Box::pin(txn.set_temporary_writes_aside()).await?;
+    }
     if txn.writes.staged.is_some() || !txn.writes.is_large(&txn.cx) {
         return Ok(());
     }
@@ -80,7 +84,10 @@ pub(super) async fn stage_if_large(txn: &mut Txn) -> Result<(), Error> {
     } else {
         txn.spill()?;
         let (spilled, none) = (std::mem::take(&mut txn.writes.spilled), txn.writes.buffer.take());
-        staged = stage::stage(&coordinator, txn.cx.id, spilled.writes(&mut txn.reads)?, rows, bytes).await?;
+        // TR2.
+        let permanent = |write: Option<Write>| write.filter(|write| temporary_table_of(&write.key).is_none());
+        let writes = spilled.writes(&mut txn.reads)?.map(move |write| write.map(permanent));
+        staged = stage::stage(&coordinator, txn.cx.id, writes, rows, bytes).await?;
         // The reads of writes that were rolled back have returned from the files.
         txn.locks.forget_lost(&mut txn.reads);
         validate = to_validate(txn, &none, wrote);

@@ -50,7 +50,7 @@ impl Txn {
             && self.cx.above_read_committed()
             && self.locks.contended.is_none()
             && self.cx.has(version::CONCURRENCY)
-            && self.cx.coordinator.client.is_remote(key)
+            && isochrone_kv::KvTxn::is_remote(self, key)
     }
 
     /// A locking clause asks for the lock itself, and NOWAIT for its answer.

@@ -5,7 +5,7 @@
 //!        write of its own (R7). All keys that it covers enter the read set then, also those that the program
 //!        dropped.
 
-use isochrone_base::{Bytes, KeyRange, version};
+use isochrone_base::{Bytes, KeyRange, keyspace, version};
 use isochrone_kv::{Columns, Error, Offer};
 
 use super::Txn;
@@ -19,7 +19,8 @@ impl Txn {
         let who = self.at_snapshot();
         let may =
             self.cx.has(version::PUSHDOWN) && self.snapshot.is_settled() && self.writes.spilled.is_empty();
-        let client = may.then(|| self.cx.coordinator.client.clone());
+        let client = (may && keyspace::temporary_table_of(&range.start).is_none())
+            .then(|| self.cx.coordinator.client.clone());
         async move {
             let computed = client?.compute(who, &range, program).await.ok()?;
             let inside = computed.cuts.iter().all(|key| *key > range.start && range.contains(key));

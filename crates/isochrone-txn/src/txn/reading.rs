@@ -10,6 +10,7 @@ use super::Txn;
 use super::batches::Batches;
 use super::context::{MOVES_MAX, SCAN_BYTES_MAX};
 use crate::coordinator::not_committed;
+use crate::temporary::table_of_range;
 
 impl Txn {
     pub(super) async fn get_at(&mut self, key: &[u8], validate: Validate) -> Result<Option<Value>, Error> {
@@ -125,7 +126,7 @@ impl Txn {
         page: api::Page,
         options: ScanOptions,
     ) -> Result<Page, Error> {
-        let mut page = self.writes.overlay(range, page, options)?;
+        let mut page = self.writes.overlay(range, Page { rows: page.rows, rest: page.rest }, options)?;
         if self.writes.has_partial_rows {
             Box::pin(self.complete_page(&mut page, range, options.reverse)).await?;
         }
@@ -151,6 +152,9 @@ impl Txn {
         options: ScanOptions,
     ) -> Result<(Page, Timestamp), Error> {
         let (mut range, since) = (range.clone(), self.cx.present().0);
+        if let Some(id) = table_of_range(&range) {
+            return Box::pin(self.scan_temporary(id, &range, options)).await.map(|page| (page, since));
+        }
         while !range.is_empty() {
             let client = &self.cx.coordinator.client;
             let scan =
@@ -179,7 +183,9 @@ impl Txn {
         }
         let (mut since, uncertain_to) = self.cx.present();
         let (who, mut batches) = (self.cx.who(since, uncertain_to), Batches::default());
-        batches.read_list(&self.cx, who, BatchRead::unlocked(&[], ranges, options)).await;
+        if !ranges.iter().any(|range| table_of_range(range).is_some()) {
+            batches.read_list(&self.cx, who, BatchRead::unlocked(&[], ranges, options)).await;
+        }
         let mut pages = Vec::with_capacity(ranges.len());
         for range in ranges {
             let Some(page) = batches.cache.scan(who, range, options).await else {

@@ -4,6 +4,7 @@
 use std::task::Poll;
 use std::time::Duration;
 
+use isochrone_base::keyspace::temporary_table_of;
 use isochrone_base::row::{self, ColumnSet};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, version};
 use isochrone_kv::{
@@ -17,6 +18,7 @@ use super::committing::{commit, stage_if_large};
 use super::failure::Failure;
 use super::locks::mode_of;
 use super::{Txn, empty_read_set};
+use crate::temporary::table_of_range;
 
 /// It has no size, so its box is not allocated.
 fn done() -> BoxFuture<'static, ()> {
@@ -163,6 +165,9 @@ impl KvTxn for Txn {
     }
 
     fn read<'a>(&'a mut self, key: &'a [u8], how: Read) -> BoxFuture<'a, Result<Found, Error>> {
+        if let Some(id) = temporary_table_of(key) {
+            return Box::pin(async move { self.get_temporary(id, key).await.map(Found::from) });
+        }
         // At SERIALIZABLE the absence is validated, and waiting for who inserts the row saves a conflict.
         let of_a_row = if self.cx.is_serializable() { LockIf::Always } else { LockIf::Present };
         match how {
@@ -184,6 +189,12 @@ impl KvTxn for Txn {
         options: ScanOptions,
         validate: Validate,
     ) -> BoxFuture<'a, Result<Page, Error>> {
+        if let Some(id) = table_of_range(range) {
+            return Box::pin(async move {
+                self.start().await?;
+                self.scan_temporary(id, range, options).await
+            });
+        }
         Box::pin(async move {
             self.start().await?;
             self.columns = self.cx.columns(validate.column_set());
@@ -206,6 +217,10 @@ impl KvTxn for Txn {
     }
 
     fn announce<'a>(&'a mut self, batch: BatchRead<'a>) -> BoxFuture<'a, ()> {
+        let first = batch.keys.first().or(batch.ranges.first().map(|range| &range.start));
+        if first.is_some_and(|key| temporary_table_of(key).is_some()) {
+            return done();
+        }
         if let Some(mode) = mode_of(&self.cx, batch.lock) {
             let own = batch.locks.iter().map(|lock| mode_of(&self.cx, *lock).unwrap_or(mode));
             self.locks.announce(
@@ -220,7 +235,7 @@ impl KvTxn for Txn {
     }
 
     fn is_remote(&self, key: &[u8]) -> bool {
-        self.cx.coordinator.client.is_remote(key)
+        temporary_table_of(key).is_none() && self.cx.coordinator.client.is_remote(key)
     }
 
     fn deletions<'a>(
@@ -230,6 +245,9 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>> {
         Box::pin(async move {
             self.start().await?;
+            if table_of_range(range).is_some() {
+                return Ok(Vec::new());
+            }
             self.cx.deletions_after(range, after).await.map_err(|e| self.fail(e))
         })
     }
@@ -248,6 +266,12 @@ impl KvTxn for Txn {
     }
 
     fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>> {
+        if let Some(id) = temporary_table_of(key) {
+            let taken = |value| Claim::Taken { value, after_snapshot: false };
+            return Box::pin(
+                async move { Ok(self.get_temporary(id, key).await?.map_or(Claim::Free, taken)) },
+            );
+        }
         Box::pin(async move {
             self.start_on_key(true).await?;
             self.wait_for_permit(key, false).await;
@@ -258,7 +282,8 @@ impl KvTxn for Txn {
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.start_on_key(lock != Lock::None).await?;
-            let Some(mode) = mode_of(&self.cx, lock) else { return Ok(()) };
+            let mode = mode_of(&self.cx, lock).filter(|_| temporary_table_of(key).is_none());
+            let Some(mode) = mode else { return Ok(()) };
             if self.writes.get(key)?.is_some() && !self.locks.may_need(key, mode) {
                 return Ok(());
             }
@@ -273,6 +298,9 @@ impl KvTxn for Txn {
     ) -> BoxFuture<'a, Result<Vec<Key>, Error>> {
         Box::pin(async move {
             self.start_on_key(true).await?;
+            if temporary_table_of(key).is_some() {
+                return Ok(Vec::new());
+            }
             self.locks.lock_and_list(&self.cx, key, range).await.map_err(|e| self.fail(e))
         })
     }
@@ -306,19 +334,24 @@ impl KvTxn for Txn {
     }
 
     fn depend_on(&mut self, range: KeyRange) -> Result<(), Error> {
-        if self.tracks_reads() {
+        if self.tracks_reads() && table_of_range(&range).is_none() {
             self.reads.span(range, self.snapshot.ts());
         }
         self.count()
     }
 
     fn pin_since(&mut self, range: KeyRange, since: Timestamp) -> Result<(), Error> {
-        self.locks.pin(&mut self.reads, range, since);
+        if table_of_range(&range).is_none() {
+            self.locks.pin(&mut self.reads, range, since);
+        }
         self.count()
     }
 
     fn write(&mut self, key: Key, write: Write) -> Result<(), Error> {
+        let is_temporary = temporary_table_of(&key).is_some();
+        self.writes.has_temporary |= is_temporary;
         let value = match write {
+            Write::Value(value) | Write::Entry(value) if is_temporary => value,
             Write::Value(value) => {
                 self.writes.has_partial_rows |=
                     value.as_ref().is_some_and(|value| row::is_partial(&key, value));
@@ -334,7 +367,9 @@ impl KvTxn for Txn {
             }
         };
         self.make_room()?;
-        self.index_checks.note_write(&key, &self.reads, &self.writes.buffer);
+        if !is_temporary {
+            self.index_checks.note_write(&key, &self.reads, &self.writes.buffer);
+        }
         self.writes.buffer.put(key, value)?;
         self.count()
     }
@@ -410,6 +445,9 @@ impl KvTxn for Txn {
             });
         }
         self.writes.seal_journal();
+        if self.writes.has_temporary || !self.temporary_changes.is_empty() {
+            return self.commit_with_temporary();
+        }
         let Some(permits) = self.permits.take() else { return commit(self) };
         permits.note_locks(|row| self.locks.contains(row));
         permits.hold_during(commit(self))

@@ -3,7 +3,6 @@
 use isochrone_base::{KeyRange, Value, version};
 use isochrone_kv::buffer::WriteBuffer;
 use isochrone_kv::{Error, Page, Savepoint, ScanOptions};
-use isochrone_shard::api;
 
 use super::context::Context;
 use crate::readset::ReadSet;
@@ -22,6 +21,8 @@ pub(super) struct Writes {
     pub has_edit: bool,
     /// Some have omitted large columns.
     pub has_partial_rows: bool,
+    /// Some are of temporary tables.
+    pub has_temporary: bool,
     /// The table and the lane of the last row id.
     pub last_lane: Option<(u32, i64)>,
 }
@@ -35,14 +36,8 @@ impl Writes {
         }
     }
 
-    /// R7: lays the visible writes over a shard's page of this range.
-    pub fn overlay(
-        &mut self,
-        range: &KeyRange,
-        page: api::Page,
-        options: ScanOptions,
-    ) -> Result<Page, Error> {
-        let page = Page { rows: page.rows, rest: page.rest };
+    /// R7: lays the visible writes over a page of committed rows of this range.
+    pub fn overlay(&mut self, range: &KeyRange, page: Page, options: ScanOptions) -> Result<Page, Error> {
         let page = self.spilled.overlay(range, page, options, self.buffer.visible())?;
         Ok(self.buffer.overlay(range, page, options))
     }
@@ -93,6 +88,6 @@ impl Writes {
     }
 
     pub fn restart(&mut self) {
-        (self.buffer, self.spilled, self.last_lane) = Default::default();
+        (self.buffer, self.spilled, self.last_lane, self.has_temporary) = Default::default();
     }
 }
