@@ -6,6 +6,7 @@ use isochrone_catalog::Object;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
+use isochrone_gateway::locks::Mode;
 use isochrone_syntax::ast::{
     AlterRelation, AttributeChange, ObjectChange, ObjectKind, Reindex, RelationAction, TypeChange,
 };
@@ -80,7 +81,8 @@ async fn alter_index(
         RelationAction::Object(ObjectChange::Owner(_)) | RelationAction::Logged(_) => Ok(()),
         RelationAction::Object(ObjectChange::Depends(..)) => Err(Error::unsupported("DEPENDS ON EXTENSION")),
         RelationAction::Parameters(change) => {
-            let mut next = TableDescriptor::clone(&*ctx.lock_table(oid).await?);
+            let mut next =
+                TableDescriptor::clone(&*ctx.lock_table_in(oid, Mode::ShareUpdateExclusive).await?);
             for index in next.named_indexes_mut().filter(|i| i.id == id) {
                 parameters::change(index.method.name(), change, &mut index.parameters)?;
             }

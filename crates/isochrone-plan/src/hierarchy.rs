@@ -6,7 +6,9 @@
 //!
 //! * `scan` plans the reads, of the members that `pruning` leaves
 //! * `members` plans the writes; `routing` finds the partition of a row
+//! * `guarantees` proves from a table's constraints that its rows are within a bound
 
+mod guarantees;
 mod members;
 mod pruning;
 mod routing;
@@ -21,6 +23,7 @@ use isochrone_catalog::{CatalogSnapshot, stamp};
 use isochrone_types::fit::misfit;
 use isochrone_types::{Datum, Error, Settings, Type};
 
+pub use self::guarantees::Guarantees;
 pub use self::members::{Member, Members};
 pub use self::pruning::Selection;
 pub(crate) use self::routing::partition_with;

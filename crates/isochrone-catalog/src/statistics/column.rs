@@ -4,8 +4,11 @@
 
 use std::cmp::{Ordering, Reverse};
 
+use isochrone_types::fit::misfit;
 use isochrone_types::strings::collation::{Collator, key_type};
 use isochrone_types::{Datum, Type, compare};
+
+use crate::descriptor::ColumnDescriptor;
 
 /// Most common values that are kept.
 pub(super) const COMMON_MAX: usize = 100;
@@ -179,6 +182,24 @@ impl ColumnStatistics {
     pub(super) fn memory_bytes(&self) -> usize {
         let values = self.common.iter().map(|(d, _)| d).chain(&self.histogram);
         size_of::<Self>() + values.map(|d| d.memory_bytes() + size_of::<f64>()).sum::<usize>()
+    }
+
+    /// The same for a column that has got another type without a rewrite.
+    pub(super) fn retyped(&self, column: &ColumnDescriptor) -> Option<ColumnStatistics> {
+        let convert = |value: &Datum| {
+            let mut value = value.clone();
+            if let Some(relabel) = column.relabel() {
+                relabel.apply(&mut value);
+            }
+            misfit(&value, &column.ty).is_none().then_some(value)
+        };
+        let common = self.common.iter().map(|(value, part)| Some((convert(value)?, *part)));
+        Some(ColumnStatistics {
+            ty: column.ty,
+            common: common.collect::<Option<_>>()?,
+            histogram: self.histogram.iter().map(convert).collect::<Option<_>>()?,
+            ..*self
+        })
     }
 
     /// Would both give much the same estimates?

@@ -49,9 +49,10 @@ pub struct TableStatistics {
 }
 
 impl TableStatistics {
-    /// `None` if the column was added or given another type since.
-    pub fn column(&self, column: &ColumnDescriptor) -> Option<&Arc<ColumnStatistics>> {
-        self.columns.get(&column.id).filter(|c| c.ty == column.ty)
+    /// `None` if the column was added since, or given a type that the sampled values do not have.
+    pub fn column(&self, column: &ColumnDescriptor) -> Option<Arc<ColumnStatistics>> {
+        let sampled = self.columns.get(&column.id)?;
+        if sampled.ty == column.ty { Some(sampled.clone()) } else { sampled.retyped(column).map(Arc::new) }
     }
 
     /// The distribution of an index's key, if that is an expression and could be computed.

@@ -156,7 +156,12 @@ impl Mapping {
     fn row(&mut self, then: &[Datum]) -> Result<Row, Error> {
         let (table, own) = (&self.table, &self.table.descriptor);
         let values = Vec::from_iter(self.sources.iter().zip(&own.columns).map(|(source, column)| {
-            source.map_or_else(|| column.missing.clone().unwrap_or_default(), |at| then[at].clone())
+            let Some(at) = source else { return column.missing.clone().unwrap_or_default() };
+            let mut value = then[*at].clone();
+            if let Some(relabel) = column.relabel() {
+                relabel.apply(&mut value);
+            }
+            value
         }));
         let key = table.codec.key(&values)?;
         let sibling = match &self.bound {

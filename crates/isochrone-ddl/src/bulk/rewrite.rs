@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use isochrone_base::{KeyRange, Timestamp, Value};
+use isochrone_base::{Bytes, KeyRange, Timestamp, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
 use isochrone_exec::constraints::exclusion::Search;
@@ -12,6 +12,8 @@ use isochrone_exec::constraints::unique::UniqueKey;
 use isochrone_gateway::locks::Mode;
 use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
 use isochrone_plan::bind::formula::Formula;
+use isochrone_plan::hierarchy::Guarantees;
+use isochrone_plan::table::TableReader;
 use isochrone_plan::writes::exclusion::Exclusion;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
@@ -127,19 +129,30 @@ impl Reader {
 
     /// The next rows, [`BATCH_ROWS`] at most.
     pub async fn next(&mut self, ctx: &mut DdlContext<'_>) -> Result<Option<Vec<Vec<Datum>>>, Error> {
+        let Some(rows) = self.next_stored(ctx, BATCH_ROWS).await? else { return Ok(None) };
+        rows.iter().map(|(key, value)| self.codec.decode(key, value)).collect::<Result<_, _>>().map(Some)
+    }
+
+    /// The keys and values of the next rows.
+    pub async fn next_stored(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        rows_max: usize,
+    ) -> Result<Option<Vec<(Bytes, Value)>>, Error> {
         let Some(range) = self.rest.take() else { return Ok(None) };
         ctx.check_hold()?;
+        let options = ScanOptions { rows_max, ..PAGE };
         let page = match &mut self.source {
-            Source::Snapshot => ctx.txn.peek_scan(&range, PAGE).await,
-            Source::Newest => ctx.txn.peek_scan_newest(&range, PAGE).await.map(|(page, _)| page),
-            Source::Aside(aside) => aside.peek_scan(&range, PAGE).await,
+            Source::Snapshot => ctx.txn.peek_scan(&range, options).await,
+            Source::Newest => ctx.txn.peek_scan_newest(&range, options).await.map(|(page, _)| page),
+            Source::Aside(aside) => aside.peek_scan(&range, options).await,
         };
         let page = page.map_err(kv_error)?;
         self.rest = page.rest;
         if self.rest.is_some() {
             tokio::task::yield_now().await;
         }
-        page.rows.iter().map(|(key, value)| self.codec.decode(key, value)).collect::<Result<_, _>>().map(Some)
+        Ok(Some(page.rows))
     }
 }
 
@@ -260,30 +273,49 @@ pub(crate) async fn fill_index(
     check_constraints(ctx, table, Some(index)).await
 }
 
-/// Has the (locked) table any row for which `wrong` says so? Reads all of it.
-pub(crate) async fn find_row(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    wrong: &(dyn Fn(&[Datum]) -> bool + Send + Sync),
-) -> Result<bool, Error> {
+/// Whether a locked table has a row.
+pub(crate) async fn has_rows(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<bool, Error> {
     let mut reader = Reader::new(ctx, table).await?;
-    while let Some(rows) = reader.next(ctx).await? {
-        if rows.iter().any(|row| wrong(row)) {
+    while let Some(rows) = reader.next_stored(ctx, 1).await? {
+        if !rows.is_empty() {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// 23502 when a locked table has a NULL in one of the columns.
+/// Decodes only the columns at these positions, into a row that has all columns.
+pub(crate) fn decoder_of(
+    table: &Arc<TableDescriptor>,
+    positions: impl IntoIterator<Item = usize>,
+) -> Result<TableReader, Error> {
+    let all = TableReader::new(table, 0, false, &Vec::from_iter(0..table.columns.len()))?;
+    let [decoder, _] = all.in_stages(None, positions);
+    Ok(decoder)
+}
+
+/// 23502 when a locked table has a NULL in one of the columns. No row is read if constraints rule that out.
 pub(crate) async fn check_not_null(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     columns: &BTreeSet<usize>,
 ) -> Result<(), Error> {
-    for &at in columns {
-        if find_row(ctx, table, &move |row| row[at].is_null()).await? {
-            return Err(contains_null(table, at));
+    let open = {
+        let view = ctx.query.view(ctx.names());
+        let guarantees = Guarantees::of(&view, table);
+        Vec::from_iter(columns.iter().copied().filter(|at| !guarantees.exclude_null(*at)))
+    };
+    if open.is_empty() {
+        return Ok(());
+    }
+    let (decoder, mut row) = (decoder_of(table, open.clone())?, vec![Datum::Null; table.columns.len()]);
+    let mut reader = Reader::new(ctx, table).await?;
+    while let Some(rows) = reader.next_stored(ctx, BATCH_ROWS).await? {
+        for (key, value) in &rows {
+            decoder.decode_into(key, value, &mut row)?;
+            if let Some(at) = open.iter().find(|at| row[**at].is_null()) {
+                return Err(contains_null(table, *at));
+            }
         }
     }
     Ok(())

@@ -1,12 +1,12 @@
 //! ATTACH PARTITION and DETACH PARTITION. Neither moves a row to another table.
 //!
 //! The new partition is checked and indexed while its parent is still in use. Only then does the statement
-//! take the parent's exclusive lock (HI4).
+//! take the parent's exclusive lock (HI4), and others pass while it waits for that.
 
 use isochrone_base::keyspace::table_range;
 use isochrone_catalog::descriptor::ForeignKeyDescriptor;
 use isochrone_gateway::locks::Mode;
-use isochrone_plan::hierarchy::PartitionCheck;
+use isochrone_plan::hierarchy::{Guarantees, PartitionCheck};
 use isochrone_plan::writes::references::{Link, Side};
 use isochrone_syntax::ast::{DetachMode, ObjectKind, PartitionBound};
 use isochrone_syntax::name::Name;
@@ -89,23 +89,35 @@ pub(super) async fn add_partition(
     for trigger in &parent.triggers.list {
         clones::hand_down_trigger(ctx, parent.oid, trigger, vec![child], false).await?;
     }
-    verify_rows(ctx, child).await?;
+    let new = ctx.table(child)?;
+    let levels = Vec::from_iter(ctx.catalog().partition_ancestors(&new).chain([&new]).cloned());
+    let fit =
+        |rows: &Guarantees| levels.iter().all(|level| level.partition_of().is_none() || rows.fit(level));
+    verify_rows(ctx, child, &fit).await?;
     for key in &parent.foreign_keys {
         clones::hand_down_foreign_key(ctx, parent.oid, key, vec![child]).await?;
     }
-    ctx.lock_parent(parent.oid).await?;
+    ctx.lock_parent_yielding(parent.oid).await?;
     match default {
-        Some(default) => verify_rows(ctx, default).await,
+        Some(default) => verify_rows(ctx, default, &|rows| rows.avoid(&new)).await,
         None => Ok(()),
     }
 }
 
-/// 23514 if a row of a locked partition is outside the bounds that it has now (HI2).
-async fn verify_rows(ctx: &mut DdlContext<'_>, partition: u32) -> Result<(), Error> {
+/// 23514 if a row of a locked partition is outside the bounds that it has now (HI2). A table is not read
+/// if `is_proven` by its constraints.
+async fn verify_rows(
+    ctx: &mut DdlContext<'_>,
+    partition: u32,
+    is_proven: &(dyn Fn(&Guarantees) -> bool + Sync),
+) -> Result<(), Error> {
     let leaves = Vec::from_iter(ctx.catalog().leaves(partition).into_iter().cloned());
     for leaf in leaves {
         // By its new version, a running statement of this session notices that its bounds are outdated.
         ctx.write_table(leaf.as_ref().clone())?;
+        if is_proven(&Guarantees::of(&ctx.query.view(ctx.names()), &leaf)) {
+            continue;
+        }
         let Some(check) = PartitionCheck::of(&ctx.query.view(ctx.names()), &leaf)? else { continue };
         let mut reader = Reader::new(ctx, &leaf).await?;
         while let Some(rows) = reader.next(ctx).await? {

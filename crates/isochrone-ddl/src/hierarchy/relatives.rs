@@ -146,6 +146,18 @@ impl DdlContext<'_> {
         }
     }
 
+    /// The same where PostgreSQL lets the parent's readers and writers go on. They pass while it waits.
+    pub(super) async fn lock_parent_yielding(&mut self, oid: u32) -> Result<(), Error> {
+        let was_yielding = self.locks.is_yielding();
+        self.locks.yield_to_traffic(self.db);
+        let locked = self.lock(oid).await;
+        if !was_yielding {
+            self.locks.stop_yielding();
+        }
+        locked?;
+        self.lock_parent(oid).await
+    }
+
     /// Refuses a new parent that would close a circle, or make a hierarchy too deep (HI1).
     pub(super) fn check_new_parent(&self, child: &TableDescriptor, parent: &Table) -> Result<(), Error> {
         let catalog = self.catalog();

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use isochrone_base::version::ONLINE_REWRITES;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, IndexState, ROW_ID, SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::bind::formula::Yields;
+use isochrone_plan::expr::Kind as ExprKind;
 use isochrone_syntax::ast::{
     ColumnAction, Constraint, ConstraintAttributes, ConstraintKind, ObjectChange, ObjectKind, RelationAction,
 };
@@ -16,7 +19,9 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::access::policies;
-use crate::bulk::rewrite::{Reader, check_not_null, contains_null, fill_index, rewrite_table};
+use crate::bulk::rewrite::{
+    Reader, check_not_null, contains_null, decoder_of, fill_index, is_private, rewrite_table,
+};
 use crate::hierarchy::{attach, inherit, recursion};
 use crate::indexes::index;
 use crate::streams::publication::{set_identity, set_unlogged};
@@ -28,6 +33,9 @@ use crate::tables::partition::in_the_way;
 use crate::tables::{column, foreign_key, parameters, partition, tuning};
 use crate::view::before_alter;
 use crate::{Action, DdlContext, bare_name, drop, relation, trigger, view, wrong_kind};
+
+/// A new primary key gives a notice from so many rows on. Fewer keep nobody waiting for long.
+const NOTICED_ROWS: u64 = 50_000;
 
 /// When an action runs: what goes makes room for what comes, and that is there before it is used.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -269,6 +277,7 @@ pub(crate) async fn fresh_copy(
 ) -> Result<TableDescriptor, Error> {
     let mut next = TableDescriptor::clone(table);
     next.table_id = ctx.fresh_table_id_in(&table.schema).await?;
+    next.columns.iter_mut().for_each(|column| column.is_relabeled = false);
     ctx.state.on_commit.push(Action::ClearTable(table.table_id));
     Ok(next)
 }
@@ -341,10 +350,23 @@ pub(crate) async fn verify_check(
         return Ok(());
     }
     let (condition, names) = (ctx.formula(table, &check.expr, Yields::Condition)?, ctx.names());
+    let mut positions = Vec::new();
+    condition.expr.depth().run(|| {
+        condition
+            .expr
+            .visit(&mut |e| positions.extend(if let ExprKind::Slot(at) = e.kind { Some(at) } else { None }))
+    });
+    let (decoder, mut row) = (decoder_of(table, positions)?, vec![Datum::Null; table.columns.len()]);
+    let needs_session = !condition.immutable || condition.may_call_routines();
     let mut reader = Reader::new(ctx, table).await?;
-    while let Some(rows) = reader.next(ctx).await? {
-        for row in rows {
-            if ctx.query.eval(&condition, &row, &names, ctx.settings).await?.as_bool() == Some(false) {
+    while let Some(rows) = reader.next_stored(ctx, BATCH_ROWS).await? {
+        for (key, value) in &rows {
+            decoder.decode_into(key, value, &mut row)?;
+            let result = match needs_session {
+                true => ctx.query.eval(&condition, &row, &names, ctx.settings).await?,
+                false => condition.compute(&row, ctx.settings)?,
+            };
+            if result.as_bool() == Some(false) {
                 let message = format!(
                     "check constraint \"{}\" of relation \"{}\" is violated by some row",
                     check.name, table.name
@@ -478,7 +500,23 @@ async fn add_primary_key(
     let rows = rewrite_table(ctx, table, &next, None, &map).await?;
     let mut next = TableDescriptor::clone(&next);
     next.row_estimate = rows;
+    if rows >= NOTICED_ROWS {
+        name_online_form(ctx, table);
+    }
     ctx.put_table(next)
+}
+
+/// Tells the client how a table that others may use gets its primary key without keeping them waiting.
+fn name_online_form(ctx: &mut DdlContext<'_>, table: &TableDescriptor) {
+    let is_in_hierarchy = !table.inheritance.parents.is_empty() || ctx.catalog().has_children(table.oid);
+    if !is_private(ctx, table) && !is_in_hierarchy && ctx.store().has_version(ONLINE_REWRITES) {
+        let message = format!(
+            "table \"{}\" was rewritten under an exclusive lock, because its rows are stored by their \
+             primary key; ALTER TABLE .. ADD PRIMARY KEY (..) CONCURRENTLY lets other sessions go on",
+            table.name
+        );
+        ctx.notice("00000", message);
+    }
 }
 
 async fn drop_constraint(

@@ -7,18 +7,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::Address;
-use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, ROW_ID_COLUMN, TableDescriptor};
 use isochrone_catalog::publication::Identity;
 use isochrone_catalog::rows::check_forms;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::bind::types::resolve_declared;
 use isochrone_plan::definition::Site;
-use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, ExprKind, NewType};
+use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, NewType};
 use isochrone_syntax::quoted;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast};
 
-use crate::bulk::rewrite::{check_not_null, contains_null, find_row, rewrite_table};
+use crate::bulk::rewrite::{check_not_null, contains_null, has_rows, rewrite_table};
 use crate::indexes::index_keys;
 use crate::sequence::SequenceChange;
 use crate::streams::topic_source;
@@ -28,6 +27,7 @@ use crate::tables::create_table::{
     identity_kind,
 };
 use crate::tables::expressions;
+use crate::tables::in_place::InPlace;
 use crate::tables::{foreign_key, parameters, tuning};
 use crate::trigger::drop_using;
 use crate::{Action, DdlContext, drop, sequence};
@@ -124,9 +124,7 @@ pub(crate) async fn append(
     check_expressions(ctx, &next)?;
     let column = &next.columns[at];
     let default = ctx.names().default_of(column).cloned();
-    if (default.is_some() || column.not_null || column.domain.is_some())
-        && find_row(ctx, table, &|_| true).await?
-    {
+    if (default.is_some() || column.not_null || column.domain.is_some()) && has_rows(ctx, table).await? {
         let value = ctx.formula(table, default.as_deref().unwrap_or("NULL"), Yields::Column(column))?;
         if !is_same_for_all_rows(&value) {
             fill(ctx, table, &next, at, &value).await?;
@@ -372,7 +370,8 @@ pub(crate) fn read_by(
     Ok(ctx.formula(table, &text, Yields::Any(Type::Text))?.reads())
 }
 
-/// ALTER COLUMN TYPE: a rewrite that assigns the old value, or what USING makes of the row.
+/// ALTER COLUMN TYPE: assigns the old value, or what USING makes of the row.
+/// The table is rewritten unless its values and index entries stay as they are.
 async fn set_type(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
@@ -413,11 +412,6 @@ async fn set_type(
     expressions::retype(ctx, table, &mut next, at)?;
     index_keys::check_keys(ctx, &next)?;
     check_expressions(ctx, &next)?;
-    let widens = match (column.ty, to) {
-        (Type::Varchar(_) | Type::Text, Type::Text | Type::Varchar(None)) => true,
-        (Type::Varchar(Some(a)), Type::Varchar(Some(b))) => a <= b,
-        (a, b) => a == b,
-    };
     let text = match (&next.columns[at].default, using) {
         (Some(_), Some(_)) if column.generated == Generated::Stored => {
             return Err(about(
@@ -431,31 +425,48 @@ async fn set_type(
         (_, Some(using)) => ctx.bind(Site::Row(table, to), &using.to_string())?.encode(),
         (_, None) => quoted(&column.name),
     };
-    let plain = match using.map(|using| &using.kind) {
-        Some(ExprKind::Cast(expr, ty)) => {
-            expr.as_ident().is_some_and(|name| name.value == column.name)
-                && resolve_declared(ty, &ctx.names())? == to
-        }
-        other => other.is_none(),
-    };
-    // Indexes and checks may depend on the order and on the case of letters.
-    let catalog = ctx.catalog();
-    let effect = |c: &Option<Collation>| {
-        (catalog.collator(c.as_ref(), to), c.as_ref().and_then(|c| c.locale().letters()))
-    };
-    let keeps_collation = effect(&column.collation) == effect(&next.columns[at].collation);
-    if widens && plain && keeps_collation && !declared.has_domain() {
-        return ctx.put_table(next);
-    }
-    crate::collation::indexes::renew_sort_keys(ctx, &mut next)?;
     let value = ctx.formula(table, &text, Yields::Column(&next.columns[at]))?;
-    fill(ctx, table, &next, at, &value).await?;
-    let table = ctx.table(table.oid)?;
+    // Without a rewrite, a generated column keeps the values that it has.
+    let kept = match column.generated {
+        Generated::Stored => ctx.formula(table, &quoted(&column.name), Yields::Column(&next.columns[at]))?,
+        _ => value.clone(),
+    };
+    let in_place = InPlace::of(ctx, table, &Arc::new(next.clone()), at, &kept)?;
+    if let Some(change) = &in_place {
+        if !change.is_alike {
+            // Checks that wait hold keys of the old type.
+            ctx.state.deferred.refuse("ALTER TABLE", table, true)?;
+        }
+        change.apply(&mut next.columns[at]);
+        ctx.put_table(next)?;
+    } else {
+        crate::collation::indexes::renew_sort_keys(ctx, &mut next)?;
+        fill(ctx, table, &next, at, &value).await?;
+    }
+    verify_constraints(ctx, table.oid, at, in_place.as_ref()).await
+}
+
+/// Verifies the checks and foreign keys of a column with a new type, as far as that can have broken them.
+async fn verify_constraints(
+    ctx: &mut DdlContext<'_>,
+    oid: u32,
+    at: usize,
+    in_place: Option<&InPlace>,
+) -> Result<(), Error> {
+    let table = ctx.table(oid)?;
+    let column = &table.columns[at];
     for check in &table.checks {
-        if expressions::uses(&table, &check.expr, at)? {
+        if expressions::uses(&table, &check.expr, at)?
+            && !in_place.map_or(Ok(false), |change| change.keeps_result(ctx, &table, &check.expr))?
+        {
             verify_check(ctx, &table, check).await?;
         }
     }
+    let keeps_equality = match in_place {
+        Some(change) if change.keeps_collation && change.is_alike => return Ok(()),
+        Some(change) => change.keeps_collation,
+        None => false,
+    };
     let mut keys: Vec<_> = ctx
         .catalog()
         .referring(table.oid)
@@ -469,7 +480,9 @@ async fn set_type(
             .filter(|k| k.columns.iter().any(|c| c.0 == column.id))
             .map(|k| (table.oid, k.clone())),
     );
-    for (child, key) in keys {
+    for (child, mut key) in keys {
+        // Then only the types of its columns are checked.
+        key.not_valid |= keeps_equality;
         foreign_key::verify(ctx, child, &key).await?;
     }
     Ok(())

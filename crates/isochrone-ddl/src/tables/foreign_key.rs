@@ -223,11 +223,21 @@ pub(crate) async fn validate(
     check_rows(ctx, table, key).await
 }
 
+/// Whether every row is exempt from the key, because the running statement has added its columns as NULL.
+fn refers_to_nothing(ctx: &DdlContext<'_>, child: &TableDescriptor, key: &ForeignKeyDescriptor) -> bool {
+    let before = ctx.state.settled.as_ref().and_then(|catalog| catalog.table_by_oid(child.oid));
+    let Some(before) = before.filter(|entry| entry.table.table_id == child.table_id) else { return false };
+    let is_empty = |(id, _): &(u32, u32)| {
+        before.table.column(*id).is_none() && child.column(*id).is_some_and(|column| column.missing.is_none())
+    };
+    if key.match_full { key.columns.iter().all(is_empty) } else { key.columns.iter().any(is_empty) }
+}
+
 async fn check_rows(ctx: &mut DdlContext<'_>, table: u32, key: &ForeignKeyDescriptor) -> Result<(), Error> {
     let (child, parent) = (ctx.table(table)?, ctx.table(key.parent)?);
     let link = Link::new(&ctx.catalog(), &child, key)?;
     check_columns(&link)?;
-    if key.not_valid {
+    if key.not_valid || refers_to_nothing(ctx, &child, key) {
         return Ok(());
     }
     let (mut children, mut parents) = (Reader::at_one_moment(ctx, &child, &parent).await?, None);

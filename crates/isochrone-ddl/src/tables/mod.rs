@@ -6,6 +6,7 @@ pub(crate) mod create_table;
 pub(crate) mod exclusion;
 pub mod expressions;
 pub(crate) mod foreign_key;
+pub(crate) mod in_place;
 pub(crate) mod like;
 pub(crate) mod parameters;
 pub(crate) mod partition;

@@ -102,6 +102,16 @@ impl TxnLocks {
         self.yields = db.store().has_version(version::CONCURRENCY) && !bank::has("concurrent-index-queues");
     }
 
+    /// Whether [`TxnLocks::yield_to_traffic`] is in effect.
+    pub fn is_yielding(&self) -> bool {
+        self.yields
+    }
+
+    /// Ends [`TxnLocks::yield_to_traffic`].
+    pub fn stop_yielding(&mut self) {
+        self.yields = false;
+    }
+
     /// Takes a weak lock if that needs no wait.
     pub fn try_acquire(&mut self, db: &Database, relation: Relation, mode: Mode) -> bool {
         if mode.is_weak() && self.holds_in(relation, mode) {

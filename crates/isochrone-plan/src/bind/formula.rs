@@ -103,6 +103,20 @@ impl Formula {
         self.references.iter().copied().collect()
     }
 
+    /// The types and domains that it converts the column at this position to, in turn, if it does no more.
+    pub fn conversions_of(&self, at: usize) -> Option<Vec<Type>> {
+        let (mut expr, mut types) = (&*self.expr, Vec::<Type>::new());
+        loop {
+            let (operand, ty) = match &expr.kind {
+                Kind::Slot(slot) if *slot == at => return Some(types.into_iter().rev().collect()),
+                Kind::Cast(operand, _) => (&**operand, expr.ty),
+                _ => super::domains::conversion(expr)?,
+            };
+            types.push(ty);
+            expr = operand;
+        }
+    }
+
     /// Does it ask for a setting, or for the session's user, schema or database?
     pub fn reads_session(&self) -> bool {
         let asks = |name: &str| {

@@ -66,9 +66,7 @@ impl<'a> Estimates<'a> {
         for (table, cols) in binder.instances.iter().filter(|_| informed) {
             let Some((statistics, _)) = tables.get(&table.table_id) else { continue };
             let columns = cols.iter().zip(&table.columns);
-            known
-                .columns
-                .extend(columns.filter_map(|(c, column)| Some((*c, statistics.column(column)?.clone()))));
+            known.columns.extend(columns.filter_map(|(c, column)| Some((*c, statistics.column(column)?))));
         }
         Estimates {
             informed,

@@ -26,6 +26,7 @@ mod foreign_keys;
 mod gateways;
 mod hierarchies;
 mod inlining;
+mod instant_ddl;
 mod inverted;
 mod large_columns;
 mod layouts;
