@@ -94,6 +94,8 @@ pub struct Settings {
     eval: isochrone_types::Settings,
     frequent: Frequent,
     path: Arc<[String]>,
+    /// The part of the fingerprint that does not depend on who the session is.
+    values_hash: [u8; 12],
     fingerprint: u128,
     users: users::Users,
     /// Raised by every change.
@@ -115,6 +117,7 @@ impl Default for Settings {
             eval: isochrone_types::Settings::default(),
             frequent: Frequent::of(&Values::new()),
             path: Arc::from([]),
+            values_hash: [0; 12],
             fingerprint: 0,
             users: Default::default(),
             generation: 0,
@@ -367,7 +370,6 @@ impl Settings {
 
     /// Everything that depends on the values and is asked for often.
     fn derive(&mut self) {
-        self.users.resolve(&self.current);
         self.frequent = Frequent::of(&self.current);
         let get = |name: &str| self.get(name).expect("the name is in the table");
         let eval = isochrone_types::Settings {
@@ -415,8 +417,6 @@ impl Settings {
             catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),
         };
-        // Plans are shared by it. The role is not hashed, so that no choice of settings gives that of
-        // another role.
         let mut hash = Sha256::new();
         for name in [
             "TimeZone",
@@ -437,15 +437,30 @@ impl Settings {
             hash.update([0]);
         }
         hash.update(eval.planner.fingerprint().to_be_bytes());
+        self.eval = eval;
+        self.values_hash.copy_from_slice(&hash.finalize()[..12]);
+        self.derive_from_users();
+    }
+
+    /// What depends on who the session is. Each call of a SECURITY DEFINER routine changes that twice.
+    fn derive_from_users(&mut self) {
+        self.users.resolve(&self.current);
+        // Plans are shared by the fingerprint. The role is not hashed, so that no choice of settings gives
+        // that of another role.
+        let mut hash = Sha256::new();
+        hash.update(self.values_hash);
         let [session_user, current_user] = self.users();
-        hash.update(format!("{session_user}\0{current_user}\0").as_bytes());
+        for user in [&session_user, &current_user] {
+            hash.update(user.as_bytes());
+            hash.update([0]);
+        }
         let user = |schema: String| if schema == "$user" { current_user.clone() } else { schema };
-        self.path = split_path(&get("search_path")).into_iter().map(user).collect();
+        let path = self.get("search_path").expect("the name is in the table");
+        self.path = split_path(&path).into_iter().map(user).collect();
         for schema in &*self.path {
             hash.update(schema.as_bytes());
             hash.update([0]);
         }
-        self.eval = eval;
         self.fingerprint =
             hash.finalize()[..12].iter().fold(self.role().into(), |bits, byte| bits << 8 | u128::from(*byte));
         self.generation += 1;

@@ -166,6 +166,6 @@ impl Settings {
     /// Sets or clears that role.
     pub fn set_definer(&mut self, definer: Definer) {
         self.users.definer = definer;
-        self.derive();
+        self.derive_from_users();
     }
 }

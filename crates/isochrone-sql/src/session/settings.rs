@@ -103,14 +103,19 @@ impl SessionSettings {
         self.changed(txn);
     }
 
-    /// After any change of settings: what depends on them.
-    pub fn changed(&mut self, txn: &Transaction) {
+    /// After a change of nothing but the current user: what depends on that.
+    pub fn user_changed(&mut self, txn: &Transaction) {
         self.values.follow_roles(&txn.catalog().roles);
         self.report_superuser(txn);
-        self.report_locale(txn);
         self.ctx.shared.set_settings(self);
         [self.info.session_user, self.info.current_user] = self.users();
         self.view = None;
+    }
+
+    /// After any change of settings: what depends on them.
+    pub fn changed(&mut self, txn: &Transaction) {
+        self.report_locale(txn);
+        self.user_changed(txn);
         self.ctx.advisory.set_wait_max(self.lock_timeout());
         self.ctx
             .activity

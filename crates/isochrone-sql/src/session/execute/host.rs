@@ -76,7 +76,7 @@ impl HostSession for Session {
     fn set_definer(&mut self, definer: Definer) {
         if *self.settings.definer() != definer {
             self.settings.set_definer(definer);
-            self.settings.changed(&self.txn);
+            self.settings.user_changed(&self.txn);
             self.view();
         }
     }
