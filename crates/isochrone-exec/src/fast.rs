@@ -113,7 +113,7 @@ pub fn insert_each<'a>(
     sink: &'a mut dyn RowSink,
 ) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
-        let is_short = plan.depth() == Depth::Shallow && plan.subs.is_empty() && plan.hoisted.is_empty();
+        let is_short = plan.depth() == Depth::Shallow && plan.subs.is_empty();
         let insert = match &plan.kind {
             PlanKind::Insert(insert) if is_short && is_one_plain_row(insert) => insert,
             _ => {

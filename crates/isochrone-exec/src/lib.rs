@@ -288,7 +288,8 @@ impl<'a> Exec<'a> {
         Ok(())
     }
 
-    /// Runs the uncorrelated subqueries that an expression needs and that have not run yet.
+    /// Runs the uncorrelated subqueries that an expression needs and that have not run yet, and its
+    /// run-time constants that read outer columns.
     pub async fn ensure_subs(&mut self, visit: &Visit<'_>) -> Result<(), Error> {
         if self.plan.subs.is_empty() {
             return Ok(());
@@ -298,6 +299,7 @@ impl<'a> Exec<'a> {
             e.visit_own(&mut |e| {
                 if let Kind::SubValue(n, kind, _) = &e.kind
                     && !self.plan.subs[*n].lazy
+                    && needed.last().is_none_or(|(last, _)| last != n)
                 {
                     needed.push((*n, kind.clone()));
                 }
@@ -310,7 +312,7 @@ impl<'a> Exec<'a> {
     }
 
     async fn ensure_sub(&mut self, n: usize, kind: &SubKind) -> Result<(), Error> {
-        if self.state.subs[n].is_none() {
+        if self.state.subs[n].is_none() || self.plan.subs[n].is_correlated {
             let before = self.state.transient();
             let answer = self.run_sub(n, kind).await?;
             self.state.keep_since(before);
@@ -510,19 +512,12 @@ impl Cursor {
             return Ok(None);
         }
         let plan = self.plan.clone();
-        let begins = !std::mem::replace(&mut self.begun, true);
-        if begins {
+        if !std::mem::replace(&mut self.begun, true) {
             admit(&plan, &mut self.state.params, context.eval)?;
             self.state.mark_for_calls(&plan, &mut *context.txn, plan.kind.target().as_slice());
         }
         let mut exec = Exec::new(context, &plan, &mut self.state);
         exec.check_cancel()?;
-        for (n, call) in plan.hoisted[..if begins { plan.hoisted.len() } else { 0 }].iter().enumerate() {
-            let value = Box::pin(exec.exprs(call, &[])).await?.swap_remove(0);
-            exec.state.charge(value.memory_bytes())?;
-            exec.state.params.resize(plan.params().len() + n, Datum::Null);
-            exec.state.params.push(value);
-        }
         let next = match &mut self.progress {
             Progress::Query(op) => {
                 let PlanKind::Query { node, slots } = &plan.kind else {

@@ -5,7 +5,7 @@
 
 use isochrone_types::{Category, Datum, Type};
 
-use crate::expr::{Expr, Function, Kind, QuantOp, SubKind};
+use crate::expr::{ColId, Expr, Function, Kind, QuantOp, SubKind};
 use crate::rel::Rel;
 
 pub(crate) fn over(rel: Rel) -> Rel {
@@ -101,6 +101,29 @@ pub(crate) fn narrow(rel: &mut Rel, predicates: &mut Vec<Expr>, conditions: Vec<
     }
     guard(conditions, predicates);
     *rel = Rel::Filter { input, predicates: predicates.clone() };
+}
+
+/// [`narrow`] for policies. A table by itself gets a barrier, above which subqueries can become joins and
+/// stable calls can give keys. A change by primary key needs neither, and locks its row as it reads it.
+pub(crate) fn narrow_by_policies(rel: &mut Rel, predicates: &mut Vec<Expr>, policies: Vec<Expr>) {
+    let is_given = |col: ColId| {
+        let mut equalities = predicates.iter().flat_map(Expr::conjuncts).filter(|p| is_leakproof(p));
+        equalities.any(|p| p.equated(&[col]).is_some())
+    };
+    if let Rel::Filter { input, predicates: above } = rel
+        && let Rel::Table { table, cols, .. } = &**input
+        && !predicates.iter().all(is_leakproof)
+        && !table
+            .primary
+            .columns
+            .iter()
+            .all(|(id, _)| table.position(*id).is_some_and(|at| is_given(cols[at])))
+    {
+        **input = over(input.take().filtered(policies.clone()));
+        above.clone_from(predicates);
+        return guard(policies, predicates);
+    }
+    narrow(rel, predicates, policies);
 }
 
 /// Takes the barrier off a table in a join whose conditions are all leakproof, so that its rows can be looked up.

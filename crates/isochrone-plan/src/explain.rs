@@ -327,7 +327,7 @@ impl Printer<'_> {
             });
         }
         for n in found {
-            if self.shown.insert(plan.subs[n].node.id) {
+            if !plan.labels.calls.contains_key(&n) && self.shown.insert(plan.subs[n].node.id) {
                 let relationship = if plan.subs[n].is_correlated { "SubPlan" } else { "InitPlan" };
                 let at = self.node(&plan.subs[n].node, depth);
                 self.out.steps[at].name(relationship, format!("{relationship} {}", n + 1));

@@ -288,7 +288,8 @@ pub enum Kind {
     Subscript(Box<[Expr; 2]>),
     /// A subquery.
     Sub(Box<Sub>),
-    /// An uncorrelated subquery's answer: number of the subplan, kind, left side.
+    /// An uncorrelated subquery's answer: number of the subplan, kind, left side. It may also be a
+    /// run-time constant, with the outer columns that it reads.
     SubValue(usize, SubKind, Vec<Expr>),
     /// nextval of a sequence.
     NextVal(u32),

@@ -126,8 +126,6 @@ pub struct PlanTree {
     pub changes: Vec<(usize, PlanKind)>,
     /// Those that it may fire.
     pub triggers: writes::triggers::Triggers,
-    /// The values of further parameters, behind the client's.
-    pub hoisted: Vec<node::Exprs>,
     /// The partitions and children that it may use.
     pub members: hierarchy::MemberUses,
     assumptions: costs::assumptions::Assumptions,
@@ -352,24 +350,14 @@ fn plan_bound<'a>(
     let labels = explain::Labels::of(&planner);
     let mut members = std::mem::take(&mut planner.members);
     members.add_referenced(planner.binder);
-    let physical::build::Planner {
-        ctes,
-        subs,
-        outers,
-        nodes,
-        locks,
-        hoisted,
-        estimates,
-        discarded_bytes,
-        ..
-    } = planner;
+    let physical::build::Planner { ctes, subs, outers, nodes, locks, estimates, discarded_bytes, .. } =
+        planner;
     let roots = changes.iter().map(|(_, change)| change).chain([&kind]).map(PlanKind::root);
     let roots = roots.chain(ctes.iter().flatten()).chain(subs.iter().map(|sub| &sub.node));
     let is_short = roots.map(rows_max).all(|rows| rows < SHORT_ROWS) && !calls && procedure.is_none();
     let statistics = estimates.versions();
     let wants_constants = !statistics.is_empty() && kind.root().cost.total >= OWN_PLAN_COST;
-    let (hoisted, assumptions) =
-        (hoisted.into_iter().map(|(_, call)| call).collect(), estimates.into_assumptions());
+    let assumptions = estimates.into_assumptions();
     let used = binder.instances.iter().map(|(t, _)| &t.oid).chain(&binder.cascades).chain(&binder.sequences);
     let used = used.chain(&binder.read_in_the_past);
     let mut tables = std::collections::BTreeSet::new();
@@ -382,7 +370,6 @@ fn plan_bound<'a>(
             subs,
             changes,
             triggers,
-            hoisted,
             members,
             assumptions,
         }),

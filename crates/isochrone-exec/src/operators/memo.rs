@@ -28,8 +28,9 @@ pub(crate) struct Memo {
 
 /// The key for a subquery whose outer columns are bound; `None` if its answer is not to be remembered.
 pub(crate) fn key(sub: usize, x: &Exec<'_>) -> Option<Key> {
-    // A routine may change what the subquery reads.
-    let outers = x.plan.subs[sub].memo.as_ref().filter(|_| !x.plan.calls)?;
+    // A volatile routine or a trigger may change what the subquery reads.
+    let only_reads = || !x.plan.calls_volatile && x.plan.kind.target().is_none() && x.plan.changes.is_empty();
+    let outers = x.plan.subs[sub].memo.as_ref().filter(|_| !x.plan.calls || only_reads())?;
     let mut values = Vec::with_capacity(outers.len());
     for value in outers.iter().map(|k| &x.state.outers[*k]) {
         match value {

@@ -2,7 +2,7 @@
 
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
-use isochrone_plan::expr::Expr;
+use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::node::{ApplyItem, Node, NodeOp, Scan};
 use isochrone_plan::rel::SetOpKind;
 use isochrone_plan::scalar::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
@@ -29,6 +29,7 @@ use crate::{BATCH_WORK, Exec};
 /// An operator in progress.
 pub(crate) struct Op {
     run: Run,
+    is_open: bool,
     loops: bool,
     surplus: Surplus,
     /// If only its first rows may be wanted: the sizes of its batches, and the rows that it has given.
@@ -95,7 +96,7 @@ impl Op {
             }
             NodeOp::Cte { .. } => Run::Cte(0),
         };
-        Op { run, loops: false, surplus: Surplus::default(), ramp: None }
+        Op { run, is_open: false, loops: false, surplus: Surplus::default(), ramp: None }
     }
 
     /// Before the first batch: rows whose `key` is none of `values` may be left out.
@@ -151,6 +152,17 @@ impl Op {
         );
     }
 
+    /// Before the first batch: leaves out so many first rows, if it can do that without reading them.
+    fn skip(&mut self, node: &Node, rows: u64) -> bool {
+        match (&mut self.run, &node.op) {
+            (Run::Scan(run), NodeOp::Scan(scan)) => run.skip_entries(scan, rows),
+            (Run::Compute(op, _), NodeOp::Project { input, exprs, .. }) => {
+                exprs.iter().all(|e| matches!(e.kind, Kind::Slot(_))) && op.skip(input, rows)
+            }
+            _ => false,
+        }
+    }
+
     /// The rows that may be enough for now.
     fn wanted(&self) -> Option<usize> {
         self.ramp.map(|(ramp, given)| ramp.after(given))
@@ -204,7 +216,9 @@ impl Op {
             if let Some(batch) = self.surplus.take(rows_max) {
                 return Ok(Some(self.give(batch)));
             }
-            x.ensure_subs(&|f| node.exprs(f)).await?;
+            if !std::mem::replace(&mut self.is_open, true) {
+                x.ensure_subs(&|f| node.exprs(f)).await?;
+            }
             let began =
                 x.state.stats.is_some().then(|| ((x.eval.clock)(), std::mem::take(&mut x.state.spilled)));
             x.state.demand = demand::of_input(node, demand, x.plan);
@@ -430,7 +444,8 @@ impl Op {
                                 usize::try_from(rows.saturating_add(offset)).unwrap_or(demand::ALL),
                             );
                         }
-                        left.insert((limit, offset))
+                        let is_skipped = offset > 0 && input.skip(source, offset);
+                        left.insert((limit, if is_skipped { 0 } else { offset }))
                     }
                 };
                 let demand = x.state.demand;

@@ -52,6 +52,8 @@ pub(crate) struct ScanRun {
     memory: Option<Account>,
     /// Rows or entries that have been read, and are yet to be decoded.
     rows: std::vec::IntoIter<(Bytes, Value)>,
+    /// Entries of an index that an OFFSET is yet to skip.
+    offset: u64,
     /// Sizes its pages, if it may end early.
     ramp: Option<Ramp>,
     /// Of an inverted index, and the entries that it has read in ranges.
@@ -192,6 +194,15 @@ impl ScanRun {
     pub fn want(&mut self, scan: &Scan, rows: usize) {
         let factor = if scan.filter.is_some() { scan.found / scan.rows } else { 1.0 };
         self.ramp = Some(Ramp::new(demand::scaled(rows, factor)));
+    }
+
+    /// Before it is opened: leaves out so many first entries of its index, if each of them would give a row.
+    pub fn skip_entries(&mut self, scan: &Scan, count: u64) -> bool {
+        let is_exact =
+            scan.filter.is_none() && scan.searches.is_empty() && scan.nearest.is_none() && !scan.peek;
+        let skips = is_exact && !self.is_direct(scan);
+        self.offset = if skips { count } else { 0 };
+        skips
     }
 
     /// Adds what it has done since the last call, beside giving batches.
@@ -426,6 +437,9 @@ impl ScanRun {
         {
             names.db.statistics().outgrown(&scan.table, read);
         }
+        let skipped = self.offset.min(rows.len() as u64);
+        self.offset -= skipped;
+        rows.drain(..skipped as usize);
         self.rows = rows.into_iter();
         x.pause(u32::from(goes_on) + BATCH_WORK.min(self.rows.len() as u32 / 4)).await.map(|()| goes_on)
     }
@@ -477,7 +491,9 @@ impl ScanRun {
                 if self.ramp.is_some() { self.ranges_begun.clamp(1, LOOKUP_ROWS) } else { LOOKUP_ROWS };
             let count = most.min(self.ranges.len());
             self.announced = (count, if count > 1 { wanted.min(FIRST_PAGE_ROWS) } else { wanted });
-            announce(scan, &[], &self.ranges.make_contiguous()[..count], self.announced.1, x).await;
+            if count > 1 || self.offset == 0 {
+                announce(scan, &[], &self.ranges.make_contiguous()[..count], self.announced.1, x).await;
+            }
         }
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while let Some(range) = self.ranges.pop_front() {

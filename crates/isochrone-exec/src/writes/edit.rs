@@ -55,7 +55,7 @@ pub async fn put_edit(
 }
 
 fn writes_only_its_row(plan: &Plan, writer: &TableWriter) -> bool {
-    let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty() && plan.hoisted.is_empty();
+    let is_plain = !plan.calls && plan.subs.is_empty() && plan.ctes.is_empty();
     is_plain
         && plan.depth() == Depth::Shallow
         && plan.changes.is_empty()

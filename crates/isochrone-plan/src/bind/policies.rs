@@ -269,11 +269,13 @@ impl Binder<'_> {
                 i.checks.insert(0, self.policy_check(subject, insert, true)?);
             }
             Bound::Update(u) => {
-                barrier::narrow(&mut u.rel, &mut u.predicates, self.policies(subject, update, false)?);
+                let policies = self.policies(subject, update, false)?;
+                barrier::narrow_by_policies(&mut u.rel, &mut u.predicates, policies);
                 u.checks.insert(0, self.policy_check(subject, update, true)?);
             }
             Bound::Delete(d) => {
-                barrier::narrow(&mut d.rel, &mut d.predicates, self.policies(subject, delete, false)?);
+                let policies = self.policies(subject, delete, false)?;
+                barrier::narrow_by_policies(&mut d.rel, &mut d.predicates, policies);
             }
         }
         Ok(())

@@ -1,5 +1,6 @@
 //! Expressions as EXPLAIN prints them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_syntax::quote_ident;
@@ -19,6 +20,8 @@ pub(crate) struct Labels {
     cols: Vec<(Option<Arc<str>>, Arc<str>, usize)>,
     /// The column that each outer column stands for.
     outers: Vec<ColId>,
+    /// The calls that subplans stand for, by their numbers.
+    pub(super) calls: BTreeMap<usize, String>,
 }
 
 impl Labels {
@@ -35,7 +38,10 @@ impl Labels {
             let width = planner.estimates.width(col).unwrap_or(width(info.ty));
             (planner.aliases.get(&col).cloned(), info.name.clone(), width)
         });
-        Labels { cols: cols.collect(), outers: planner.outers.clone() }
+        let labels = Labels { cols: cols.collect(), outers: planner.outers.clone(), calls: BTreeMap::new() };
+        let namer = Namer { labels: &labels, settings: planner.binder.settings, bare: None };
+        let calls = planner.hoisted.iter().map(|(number, call)| (*number, namer.expr(call, &[]))).collect();
+        Labels { calls, ..labels }
     }
 
     pub(super) fn width(&self, cols: &[ColId]) -> usize {
@@ -144,6 +150,7 @@ impl Namer<'_> {
             Kind::SubValue(n, SubKind::In, left) => {
                 format!("({} IN (InitPlan {}))", list(left).join(", "), n + 1)
             }
+            Kind::SubValue(n, ..) if let Some(call) = self.labels.calls.get(n) => call.clone(),
             Kind::SubValue(n, ..) => format!("(InitPlan {})", n + 1),
             Kind::NextVal(s) => format!("nextval({s})"),
             Kind::CurrVal(s) => format!("currval({s})"),

@@ -18,7 +18,7 @@ use crate::costs::estimate::{Estimates, ROWS_UNKNOWN};
 use crate::costs::selectivity::{ELEMENTS_UNKNOWN, guess};
 use crate::costs::values::Values;
 use crate::expr::{ColId, Expr, Kind};
-use crate::node::{Exprs, Node, NodeOp, Order, SubPlan, VirtualRef};
+use crate::node::{Node, NodeOp, Order, SubPlan, VirtualRef};
 use crate::physical::access::Index;
 use crate::physical::correlated::is_invariant;
 use crate::physical::goal::Goal;
@@ -47,10 +47,8 @@ pub(crate) struct Planner<'p, 'a> {
     pub repeated: bool,
     /// Something locks rows.
     pub locks: bool,
-    /// Subqueries around what is being planned.
-    pub subqueries: usize,
-    /// Calls as they were written, and their plans; see [`crate::physical::hoist`].
-    pub hoisted: Vec<(Expr, Exprs)>,
+    /// Run-time constants, each with the number of its subplan; see [`crate::physical::hoist::calls`].
+    pub hoisted: Vec<(usize, Expr)>,
     pub nodes: usize,
     /// The columns that anything refers to.
     pub used: BTreeSet<ColId>,
@@ -84,7 +82,6 @@ impl<'p, 'a> Planner<'p, 'a> {
             outers: Vec::new(),
             repeated: false,
             locks: false,
-            subqueries: 0,
             hoisted: Vec::new(),
             nodes: 0,
             used,
@@ -186,7 +183,6 @@ impl<'p, 'a> Planner<'p, 'a> {
     pub fn plan(&mut self, mut rel: Rel, mut predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
         while let Rel::Filter { input, predicates: own } = rel {
             predicates.splice(..0, self.conditions(own)?);
-            self.hoist_calls(&mut predicates)?;
             rel = *input;
         }
         if self.applies(Rule::ReduceOuterJoins) {
@@ -215,6 +211,7 @@ impl<'p, 'a> Planner<'p, 'a> {
     /// Conditions of WHERE or ON, as conjuncts in the form that planning uses.
     pub fn conditions(&mut self, written: Vec<Expr>) -> Result<Vec<Expr>, Error> {
         let mut conditions = simplify(written, &self.estimates);
+        self.hoist_calls(&mut conditions)?;
         self.hoist_subqueries(&mut conditions)?;
         self.hoist_exclusions(&mut conditions)?;
         Ok(conditions)
@@ -356,8 +353,9 @@ impl<'p, 'a> Planner<'p, 'a> {
         self.filter(node, above)
     }
 
-    fn plan_barrier(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
+    fn plan_barrier(&mut self, rel: Rel, mut predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
         let Rel::Limit { input, .. } = rel else { unreachable!("it is called for barriers") };
+        predicates.iter_mut().try_for_each(|p| self.hoist_past_barrier(p))?;
         let (below, above): (_, Vec<Expr>) = predicates.into_iter().partition(is_leakproof);
         // A vector index orders a table without evaluating the key, so it cannot fail on a hidden row (RL1).
         let is_for_index = goal.is_approximate && crate::physical::nearest::is_filtered_table(&input);
@@ -391,15 +389,10 @@ impl<'p, 'a> Planner<'p, 'a> {
         if node.invariant {
             (node, predicates) = self.hash_lookup(node, predicates)?;
         }
-        let once = simplify(once, &self.estimates);
-        if !once.is_empty() {
-            let is_empty = once.iter().any(|p| matches!(p.kind, Kind::Const(_)));
-            let condition = self.exprs(vec![Expr::and(once)], &[])?;
-            node = self.over(node, |input| NodeOp::OneTimeFilter { input, condition });
-            if is_empty {
-                (node.rows, node.cost) = (1.0, Cost::default());
-            }
-        }
+        // An operator computes its run-time constants when it is opened, so their guard goes above it.
+        let has_values = predicates.iter().any(|p| p.any(&|e| matches!(e.kind, Kind::SubValue(..))));
+        let (above, below) = if has_values { (once, Vec::new()) } else { (Vec::new(), once) };
+        node = self.gate(node, below)?;
         for group in
             <[_; 2]>::from(split_subqueries(predicates)).into_iter().filter(|group| !group.is_empty())
         {
@@ -413,6 +406,20 @@ impl<'p, 'a> Planner<'p, 'a> {
             }
             node =
                 Node { rows, cost, ..self.over(node, |input| NodeOp::Filter { input, predicate, reserve }) };
+        }
+        self.gate(node, above)
+    }
+
+    /// Puts conditions that need no row on a node.
+    fn gate(&mut self, mut node: Node, conditions: Vec<Expr>) -> Result<Node, Error> {
+        let conditions = simplify(conditions, &self.estimates);
+        if !conditions.is_empty() {
+            let is_empty = conditions.iter().any(|p| matches!(p.kind, Kind::Const(_)));
+            let condition = self.exprs(vec![Expr::and(conditions)], &[])?;
+            node = self.over(node, |input| NodeOp::OneTimeFilter { input, condition });
+            if is_empty {
+                (node.rows, node.cost) = (1.0, Cost::default());
+            }
         }
         Ok(node)
     }

@@ -1,8 +1,10 @@
 //! Values that are computed once, before the rows that they are compared with, so that an index can serve the
-//! comparison.
+//! comparison. This file has the subqueries, and [`calls`] the calls of stable functions.
 
+pub(crate) mod calls;
+
+use isochrone_types::Error;
 use isochrone_types::planner::Rule;
-use isochrone_types::{Error, Volatility};
 
 use crate::barrier::is_leakproof;
 use crate::expr::{ColId, Expr, Kind, SubKind};
@@ -35,7 +37,7 @@ fn is_exclusion(condition: &Expr) -> bool {
     is_safe
 }
 
-fn reads_row(e: &Expr) -> bool {
+pub(crate) fn reads_row(e: &Expr) -> bool {
     let mut found = false;
     e.visit_own(&mut |e| found |= matches!(e.kind, Kind::Col(_)));
     found
@@ -98,37 +100,6 @@ impl Planner<'_, '_> {
             **test = self.physical(std::mem::replace(&mut **test, Expr::bool(false)), &[])?;
             if let Kind::SubValue(_, _, operands) = &mut test.kind {
                 *operands = left;
-            }
-        }
-        Ok(())
-    }
-
-    /// In `column = f(constants)`, where `f` is a user's stable function, the call is made when the execution
-    /// begins, and its value is one more parameter. Not so in subqueries, which may never run; nor with the
-    /// variables of a routine, whose recursion a condition may end.
-    pub(crate) fn hoist_calls(&mut self, predicates: &mut [Expr]) -> Result<(), Error> {
-        if !self.binder.calls.need_session
-            || self.subqueries > 0
-            || predicates.iter().any(Expr::is_row_constant)
-        {
-            return Ok(());
-        }
-        let in_routine = self.binder.catalog.variables().is_some();
-        let varies = |e: &Expr| match &e.kind {
-            Kind::Call(f, _) => f.volatility() == Volatility::Volatile,
-            Kind::Param(_) => in_routine,
-            kind => !matches!(kind, Kind::Const(_) | Kind::Cast(..)),
-        };
-        for predicate in predicates {
-            let (Kind::Compare(_, two) | Kind::Quantified(_, _, two)) = &mut predicate.kind else { continue };
-            for e in two.iter_mut().filter(|e| e.has_subquery() && !e.any(&varies)) {
-                // A tree that is planned in several ways still makes the call once.
-                let at = self.hoisted.iter().position(|(call, _)| call == e).unwrap_or(self.hoisted.len());
-                let call = std::mem::replace(e, Expr::new(Kind::Param(self.binder.params.len() + at), e.ty));
-                if at == self.hoisted.len() {
-                    let value = self.exprs(vec![call.clone()], &[])?;
-                    self.hoisted.push((call, value));
-                }
             }
         }
         Ok(())

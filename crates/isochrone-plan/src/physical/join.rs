@@ -1,6 +1,7 @@
 //! Plans of joins. A tree is taken apart (`flatten`), weighed (`graph`) and put in order (`search`). This file makes
 //! the operators for the path that was chosen.
 
+mod early;
 mod flatten;
 mod graph;
 mod search;
@@ -24,7 +25,7 @@ use crate::rules::equalities::{close_over_constants, compare_constants};
 impl Planner<'_, '_> {
     /// Plans a tree of joins, or one relation with the subqueries of its conditions.
     pub(crate) fn plan_joins(&mut self, rel: Rel, predicates: Vec<Expr>, goal: &Goal) -> Result<Node, Error> {
-        let Flat { mut items, conditions, .. } = self.flatten(rel, predicates, goal)?;
+        let Flat { mut items, conditions, is_stored, .. } = self.flatten(rel, predicates, goal)?;
         let mut conjuncts = Vec::new();
         conditions.into_iter().for_each(|c| c.into_conjuncts(&mut conjuncts));
         if self.applies(Rule::DeriveEqualities) {
@@ -36,19 +37,14 @@ impl Planner<'_, '_> {
             is_guarded |= items.len() == 1 && p.has_subquery();
             p.is_plain() && !p.is_row_constant() && !(is_guarded && p.is_risky())
         });
-        // Left joins drop no rows, so a subquery runs no more often before them than after them.
-        if let [first, rest @ ..] = &mut items[..]
-            && !rest.is_empty()
-            && rest.iter().all(|item| item.kind == JoinKind::Left)
-        {
-            let cols = Vec::from_iter(rest.iter().flat_map(|item| item.rel.output()));
-            let leading =
-                late.iter().take_while(|p| p.has_subquery() && !p.is_volatile() && !p.refers_to(&cols));
-            let count = if plain.iter().any(|p| p.refers_to(&cols)) { 0 } else { leading.count() };
-            first.predicates.extend(late.drain(..count));
-        }
-        let goal =
-            if late.iter().all(Expr::is_row_constant) { goal } else { &self.before_filter(goal, &late) };
+        let shared = match items.len() > 1 && !late.is_empty() {
+            true => early::distribute(&mut late, &mut items, &plain, is_stored && self.has_room()),
+            false => Vec::new(),
+        };
+        let goal = match shared.is_empty() && late.iter().all(Expr::is_row_constant) {
+            true => goal,
+            false => &self.before_filter(goal, &[&shared[..], &late].concat()),
+        };
         let node = if let [only] = &mut items[..] {
             plain.splice(..0, only.predicates.drain(..));
             match self.table_ref(&only.rel) {
@@ -61,9 +57,11 @@ impl Planner<'_, '_> {
         } else {
             self.estimates.has_choice.set(true);
             let graph = self.graph(items, plain)?;
-            let mut search = Search::new(self, graph);
+            let mut search = Search::new(self, graph, shared);
             let best = search.run(goal)?;
-            search.build(best)?
+            let node = search.build(best)?;
+            late.splice(..0, search.waiting);
+            node
         };
         self.filter(node, late)
     }
@@ -164,7 +162,8 @@ impl Search<'_, '_, '_> {
             }
             Step::Join { left, right, kind, how } => {
                 let outer = self.build(left)?;
-                self.join(outer, right, (kind, how), &path)
+                let node = self.join(outer, right, (kind, how), &path)?;
+                self.filter_early(node, &path)
             }
         }
     }
@@ -182,12 +181,9 @@ impl Search<'_, '_, '_> {
             How::Lookup => {
                 let leaf = &self.graph.leaves[n];
                 let conditions = Vec::from_iter(leaf.predicates.iter().chain(self.graph.on(outer_set, n)));
-                self.planner.lookup_join(
-                    kind,
-                    outer,
-                    leaf.table.as_ref().expect("it is a table"),
-                    &conditions,
-                )?
+                let table = leaf.table.as_ref().expect("it is a table");
+                let node = self.planner.lookup_join(kind, outer, table, &conditions)?;
+                self.planner.filter(node, leaf.later.clone())?
             }
             How::Rerun => {
                 let plan = self.reruns.remove(&self.key(outer_set, n)).flatten();

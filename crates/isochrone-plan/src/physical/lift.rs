@@ -176,9 +176,7 @@ impl Planner<'_, '_> {
                     SubKind::Scalar => sub.rel.limited(2),
                     _ => sub.rel,
                 };
-                self.subqueries += 1;
                 let node = self.repeating(correlated, |p| p.plan_whole(rel))?;
-                self.subqueries -= 1;
                 let slots = match sub.kind {
                     SubKind::Exists => Vec::new(),
                     _ => sub.cols.iter().map(|c| slot(&node.cols, *c)).collect::<Result<_, _>>()?,

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use super::push::substituted;
 use crate::costs::estimate::Estimates;
 use crate::expr::{ColId, Expr, Kind, Sub, SubKind};
+use crate::physical::hoist::calls::without_constant_calls;
 use crate::rel::{JoinKind, Rel};
 
 /// A subquery as the right side of a join.
@@ -62,7 +63,7 @@ pub(crate) fn as_join(
     // A condition that may fail stays behind a correlation that was written before it.
     let (on, predicates): (Vec<Expr>, _) = conditions.into_iter().partition(|p| {
         is_guarded |= p.refers_to(outer);
-        p.refers_to(outer) || is_guarded && p.is_risky()
+        p.refers_to(outer) || is_guarded && without_constant_calls(p).is_risky()
     });
     let moves = |p: &Expr| p.is_plain() && !(p.is_risky() && p.refers_to(outer) && sub.left.is_empty());
     let is_key = |p: &Expr| p.equated(&cols).is_some_and(|(_, other)| other.refers_to(outer));

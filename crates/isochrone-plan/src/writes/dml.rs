@@ -403,7 +403,7 @@ impl Planner<'_, '_> {
 fn is_plain(rel: &Rel) -> bool {
     match rel {
         Rel::Table { .. } => true,
-        Rel::Filter { input, .. } => is_plain(input),
+        Rel::Filter { input, .. } | Rel::Limit { input, limit: None, offset: None, .. } => is_plain(input),
         _ => false,
     }
 }

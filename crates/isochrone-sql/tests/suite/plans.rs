@@ -82,6 +82,11 @@ async fn conditions_give_spans() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stable_calls_give_keys_and_subqueries_run_early() {
+    as_recorded("calls").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn first_rows_come_without_the_others() {
     as_recorded("order").await;
 }

@@ -59,6 +59,11 @@ async fn a_guard_works_wherever_it_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn run_time_constants_keep_their_guards() {
+    as_recorded("stable_calls").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn distinct_values_reach_aggregates_sorted() {
     as_recorded("distinct_order").await;
 }

@@ -10,6 +10,8 @@ use crate::barrier::{is_leakproof, remove_needless};
 use crate::expr::{ColId, Comparison, Expr, Kind};
 use crate::physical::build::Planner;
 use crate::physical::goal::Goal;
+use crate::physical::hoist::calls::is_stable_call;
+use crate::physical::hoist::reads_row;
 use crate::rel::{JoinKind, Rel};
 use crate::rules::{outer_joins, subqueries};
 
@@ -36,6 +38,8 @@ pub(super) struct Item {
     pub origin: Origin,
     /// The conditions on its rows alone.
     pub predicates: Vec<Expr>,
+    /// Of an inner one: further such conditions, which have subqueries and run after those.
+    pub later: Vec<Expr>,
     /// Unless it is joined as an inner one: the conditions that decide which rows are partners.
     pub on: Vec<Expr>,
     /// Of a left join: the first leaf of its left side.
@@ -44,7 +48,8 @@ pub(super) struct Item {
 
 impl Item {
     fn inner(rel: Rel, origin: Origin) -> Item {
-        Item { rel, kind: JoinKind::Inner, origin, predicates: Vec::new(), on: Vec::new(), first: 0 }
+        let (predicates, later, on) = Default::default();
+        Item { rel, kind: JoinKind::Inner, origin, predicates, later, on, first: 0 }
     }
 }
 
@@ -55,7 +60,7 @@ pub(super) struct Flat {
     /// Left joins below the top are taken apart too.
     reorders: bool,
     /// It has no computed table.
-    is_stored: bool,
+    pub is_stored: bool,
 }
 
 impl Planner<'_, '_> {
@@ -69,7 +74,14 @@ impl Planner<'_, '_> {
         if flat.items.iter().any(|item| matches!(item.rel, Rel::Limit { .. }))
             && own.chain(&flat.conditions).all(is_leakproof)
         {
-            flat.items.iter_mut().for_each(|item| remove_needless(&mut item.rel, &mut item.predicates));
+            for item in &mut flat.items {
+                if let Rel::Limit { input, limit: None, offset: None, .. } = &mut item.rel
+                    && let Rel::Filter { predicates, .. } = &mut **input
+                {
+                    self.hoist_calls(predicates)?;
+                }
+                remove_needless(&mut item.rel, &mut item.predicates);
+            }
         }
         if is_stored && flat.conditions.iter().any(Expr::has_subquery) {
             self.add_subqueries(&mut flat, goal)?;
@@ -171,16 +183,19 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    /// `subquery_keys`: in `key = (SELECT ..)`, a subquery that depends only on other tables becomes a column.
+    /// `subquery_keys`: in `key = (SELECT ..)`, a subquery that depends only on other tables becomes a
+    /// column. So does a stable call of their columns.
     fn key_value(&mut self, condition: &mut Expr, items: &[Item]) -> Option<Item> {
         let Kind::Compare(Comparison::Eq, two) = &mut condition.kind else { return None };
-        let at = two.iter().position(|side| matches!(side.uncast().kind, Kind::Sub(_)))?;
+        let at = two.iter().position(|side| match &side.uncast().kind {
+            Kind::Sub(sub) => sub.rel.is_pure(),
+            _ => is_stable_call(side) && reads_row(side),
+        })?;
         let key = two[1 - at]
             .as_column()
             .filter(|key| self.applies(Rule::SubqueryKeys) && self.is_indexed(*key))?;
         let cols: Vec<ColId> = items.iter().map(|item| item.rel.output()).find(|cols| cols.contains(&key))?;
-        if !matches!(&two[at].uncast().kind, Kind::Sub(sub) if sub.rel.is_pure()) || two[at].refers_to(&cols)
-        {
+        if two[at].refers_to(&cols) {
             return None;
         }
         let col = self.new_col(&two[at]);

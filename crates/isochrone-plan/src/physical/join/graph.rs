@@ -35,7 +35,10 @@ pub(super) struct Leaf {
     pub kind: JoinKind,
     pub origin: Origin,
     pub predicates: Vec<Expr>,
+    pub later: Vec<Expr>,
     pub on: Vec<Expr>,
+    /// Of the later conditions, for each row that they test.
+    pub later_cost: f64,
     /// The leaves that must be joined before it.
     pub needs: Set,
     pub cols: Vec<ColId>,
@@ -212,7 +215,7 @@ impl Planner<'_, '_> {
     }
 
     fn leaf(&mut self, item: Item, graph: &Graph) -> Result<Leaf, Error> {
-        let Item { rel, kind, origin, predicates, on, first } = item;
+        let Item { rel, kind, origin, predicates, later, on, first } = item;
         let earlier = (1 << graph.leaves.len()) - 1;
         let needs = match on.iter().fold(0, |set, e| set | graph.set_of(e)) & earlier {
             _ if origin == Origin::Value => graph.set_of_columns(rel.free()),
@@ -222,22 +225,40 @@ impl Planner<'_, '_> {
         let (cols, stored) = (rel.output(), self.table_ref(&rel));
         let total = stored.as_ref().map(|t| self.estimates.rows(&t.table));
         let table = stored.filter(|_| predicates.iter().all(|p| p.is_plain() && p.refers_to(&cols)));
+        let (all, mut later_cost) = (|| [&predicates[..], &later].concat(), 0.0);
         let (node, rel) = match &table {
-            _ if origin == Origin::Value => (None, Some(rel)),
-            Some(t) => (Some(self.plan_table(t, &predicates, &Goal::default())?), Some(rel)),
+            _ if origin == Origin::Value => (None, Some(rel.filtered(all()))),
+            Some(t) => {
+                let scan = self.plan_table(t, &predicates, &Goal::default())?;
+                let (rows, cost) = (scan.rows, scan.cost.total);
+                let node = self.filter(scan, later.clone())?;
+                later_cost = (node.cost.total - cost).max(0.0) / rows;
+                (Some(node), Some(rel.filtered(all())))
+            }
             None => {
-                let rel = rel.filtered(predicates.clone());
+                let rel = rel.filtered(all());
                 let copy = if self.has_room() && rel.is_pure() { self.copy(&rel) } else { None };
                 (Some(self.plan_whole(rel)?), copy)
             }
         };
         let factor = node.as_ref().map_or(1.0, |node| node.rows);
-        let rel =
-            rel.map(
-                |rel| if table.is_some() || node.is_none() { rel.filtered(predicates.clone()) } else { rel },
-            );
         let (total, distinct) = (total.unwrap_or(factor), Vec::new());
-        Ok(Leaf { kind, origin, predicates, on, needs, cols, table, rel, node, distinct, total, factor })
+        Ok(Leaf {
+            kind,
+            origin,
+            predicates,
+            later,
+            on,
+            later_cost,
+            needs,
+            cols,
+            table,
+            rel,
+            node,
+            distinct,
+            total,
+            factor,
+        })
     }
 
     /// How many values the sides of an equality have together. Each comes with the rows of its relation.

@@ -100,12 +100,14 @@ pub(super) struct Search<'s, 'p, 'a> {
     lookups: BTreeMap<(usize, Set), Option<(Cost, f64)>>,
     /// In the same way: the plans of [`How::Rerun`].
     pub reruns: BTreeMap<(usize, Set), Option<(Node, Outers)>>,
+    /// Conditions with subqueries that no operator has taken yet.
+    pub waiting: Vec<Expr>,
     /// For each leaf the path with which it joins as an inner one, if it can.
     starts: Vec<Option<usize>>,
 }
 
 impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
-    pub fn new(planner: &'s mut Planner<'p, 'a>, graph: Graph) -> Self {
+    pub fn new(planner: &'s mut Planner<'p, 'a>, graph: Graph, waiting: Vec<Expr>) -> Self {
         let mut paths = Vec::from_iter(graph.leaves.iter().enumerate().map(|(n, leaf)| {
             let (rows, cost) =
                 leaf.node.as_ref().map_or((1.0, Cost::default()), |node| (node.rows, node.cost));
@@ -122,7 +124,7 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             paths.push(Path { step: Step::Distinct, rows: leaf.factor, cost, ..paths[n] });
         }
         let (drivers, lookups, reruns) = Default::default();
-        Search { planner, graph, paths, drivers, lookups, reruns, starts }
+        Search { planner, graph, paths, drivers, lookups, reruns, waiting, starts }
     }
 
     fn keep(&mut self, path: Path) -> usize {
@@ -346,7 +348,7 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             let table = leaf.table.as_ref().filter(|_| !leaf.on.iter().any(Expr::has_subquery))?;
             let access = self.planner.lookup(table, &conditions)?;
             let read = if leaf.kind.stops_at_match() { 1.0 / access.rows } else { 1.0 };
-            Some((access.work.part(read), access.latency))
+            Some((access.work.part(read).plus(access.rows * leaf.later_cost), access.latency))
         }))?;
         Some(
             work.plus(LOOKUP_COST + latency / LOOKUP_ROWS as f64).times(outer.rows)
