@@ -7,8 +7,10 @@ functions read. PostgreSQL 15 rounds its counts to whole rows per loop.
 import contextlib
 import dataclasses
 import json
+import re
 import sys
 import time
+import urllib.request
 from collections.abc import Iterator
 from typing import Any
 
@@ -43,6 +45,13 @@ class ExplainError(Exception):
 
 def excessive(ours: int, theirs: int) -> bool:
     return ours > EXCESS_FACTOR * theirs + EXCESS_ROWS
+
+
+def sent_messages(http_port: int) -> int:
+    """How many messages a node has sent to the others."""
+    with urllib.request.urlopen(f"http://127.0.0.1:{http_port}/metrics") as answer:
+        page = answer.read().decode()
+    return sum(map(int, re.findall(r'(?m)^isochrone_net_frames_total\{.*"out"\} (\d+)', page)))
 
 
 def plan_nodes(node: dict[str, Any]) -> Iterator[dict[str, Any]]:

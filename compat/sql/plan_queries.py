@@ -40,6 +40,8 @@ class Query:
     statement: Statement
     ordered: bool
     compared_columns: int | None  # If the order has ties, only these leading columns are determined.
+    role: str | None = None  # Whose policies apply.
+    larger: Statement | None = None  # The same statement for more rows.
 
 
 @dataclasses.dataclass

@@ -5,18 +5,21 @@
     compat/sql/plans.py --rows 500 --edge-cases --random-settings --variants 3     looks for wrong answers
 
 The run fails if a result differs, or if 1 % of the queries or more are offenders. An offender reads more than
-ten times PostgreSQL's rows plus 100, or times out where PostgreSQL does not. To replay a query, add
---query NUMBER to the same options.
+ten times PostgreSQL's rows plus 100, or times out where PostgreSQL does not. With several nodes, the
+client's node leads no shard, and the run also fails if a statement's messages grow with its rows. To replay
+a query, add --query NUMBER to the same options.
 """
 
 import argparse
 import collections
 import dataclasses
+import math
 import random
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import plan_applications
 import settings
 from measure import (
     EXCESS_ROWS,
@@ -24,22 +27,32 @@ from measure import (
     TIMED_OUT,
     ExplainError,
     Session,
-    both,
+    Statement,
+    control,
     excessive,
+    sent_messages,
 )
+from plan_applications import BULK_ROWS, ApplicationGenerator
 from plan_edge_cases import EdgeCaseGenerator
-from plan_queries import Generator, Query
+from plan_queries import Query
 from plan_schema import TABLES, Data, definitions
 from servers import Answer, difference
 
+from harness.nodes import Cluster
+
 SKIPPED_SHARE_MAX = 0.02  # A run that cannot judge this many queries fails.
+# A statement may take one more message for so many more rows that it is about, and that it reads.
+MESSAGE_ROWS, MESSAGE_ROWS_READ = 20, 100
+COUNTS_MAX = 3  # Heartbeats are messages too, so the least of some counts is taken.
+PLACED_SECONDS = 120  # After this long the leaders are placed again.
+KINDS = {**ApplicationGenerator.kinds, **EdgeCaseGenerator.kinds}
 SCANS = "seqscan", "indexscan", "indexonlyscan", "bitmapscan"
 METHODS = "nestloop", "hashjoin", "mergejoin", "hashagg", "sort", "incremental_sort", "material", "memoize"
 
 
 @dataclasses.dataclass
 class Finding:
-    verdict: str  # "differ", "offend" or "skipped"
+    verdict: str  # "differ", "offend", "grow" or "skipped"
     reason: str
     finished: bool = True
 
@@ -62,6 +75,12 @@ def load(data: Data, ours: Session, theirs: Session, split: bool) -> None:
     ours.require("ANALYZE")
 
 
+def move_leaders_from_gateway(ours: Session, nodes: int) -> None:
+    """The cluster leaves a leader that was placed by hand alone for five minutes."""
+    for n, (shard,) in enumerate(ours.require("SELECT shard FROM isochrone.shards ORDER BY shard")):
+        ours.require(f"ALTER SHARD {shard.decode()} TRANSFER LEADER TO {2 + n % min(2, nodes - 1)}")
+
+
 def determined(answer: Answer, query: Query) -> Answer:
     if query.compared_columns is None:
         return answer
@@ -69,11 +88,12 @@ def determined(answer: Answer, query: Query) -> Answer:
 
 
 class Run:
-    def __init__(self, options: argparse.Namespace, ours: Session, theirs: Session) -> None:
-        self.options, self.ours, self.theirs = options, ours, theirs
+    def __init__(self, options: argparse.Namespace, nodes: Cluster, ours: Session, theirs: Session) -> None:
+        self.options, self.nodes, self.ours, self.theirs = options, nodes, ours, theirs
         self.counts: collections.Counter[str] = collections.Counter()
         self.kinds: collections.Counter[str] = collections.Counter()
         self.offenders: dict[str, list[int]] = collections.defaultdict(list)
+        self.placed = -math.inf  # When the leaders were last moved.
         self.seconds = {ours.name: 0.0, theirs.name: 0.0}
 
     def draw_settings(self, number: int) -> str:
@@ -91,6 +111,30 @@ class Run:
         self.seconds[session.name] += session.seconds
         return determined(answer, query)
 
+    def messages(self, statement: Statement) -> int:
+        port = self.nodes.ports("http")[0]
+        before = sent_messages(port)
+        if (answer := self.ours.run(statement)).state:
+            raise ExplainError(answer)
+        return sent_messages(port) - before
+
+    def judge_messages(self, small: Statement, large: Statement) -> Finding | None:
+        self.counts["counted"] += 1
+        try:
+            read = max(0, self.ours.rows_read(large) - self.ours.rows_read(small))
+            few = min(self.messages(small) for _ in range(COUNTS_MAX))
+            allowed = few + (BULK_ROWS[1] - BULK_ROWS[0]) / MESSAGE_ROWS + read / MESSAGE_ROWS_READ
+            for _ in range(COUNTS_MAX):
+                if (many := self.messages(large)) <= allowed:
+                    return None
+        except ExplainError as error:
+            return Finding("grow", f"with {BULK_ROWS[1]} rows: {error}", finished=False)
+        return Finding("grow", f"{few} messages for {BULK_ROWS[0]} rows, {many} for {BULK_ROWS[1]}")
+
+    def act_as(self, role: str | None) -> None:
+        for session in self.ours, self.theirs:
+            session.require(f"SET ROLE {role or 'NONE'}")
+
     def judge(self, query: Query) -> Finding | None:
         want = self.answer(self.theirs, query)
         if want.state:
@@ -104,6 +148,9 @@ class Run:
             return Finding("differ", reason)
         if self.options.results_only:
             return None
+        larger = query.larger if self.nodes.size > 1 else None
+        if larger and (finding := self.judge_messages(query.statement, larger)):
+            return finding
         try:
             read = self.ours.rows_read(query.statement)
         except ExplainError as error:
@@ -117,6 +164,12 @@ class Run:
 
     def check(self, number: int, variants: list[Query]) -> None:
         disabled = self.draw_settings(number) if self.options.random_settings else ""
+        if variants[0].larger and self.nodes.size > 1 and time.monotonic() > self.placed + PLACED_SECONDS:
+            move_leaders_from_gateway(self.ours, self.nodes.size)
+            self.placed = time.monotonic()
+        if role := variants[0].role:
+            self.act_as(role)
+            disabled += f"SET ROLE {role}; "
         # Plans are printed afterwards, so that the variants run one after another in a replay too.
         for query, found in [(query, self.judge(query)) for query in variants]:
             finding = found or Finding("pass", "passes")
@@ -125,13 +178,15 @@ class Run:
             if finding.verdict == "offend":
                 self.offenders[query.kind].append(number)
             example = self.options.query or (found and self.counts[found.verdict] <= self.options.examples)
-            if example or finding.verdict in ("differ", "skipped"):
+            if example or finding.verdict in ("differ", "grow", "skipped"):
                 print(f"query {number} ({query.kind}, {finding.verdict}): {finding.reason:.600}", flush=True)
-            if example or finding.verdict == "differ":
+            if example or finding.verdict in ("differ", "grow"):
                 print(f"  {disabled}{query.statement}")
             if example:
                 print(self.ours.plan(query.statement, finding.finished))
                 print(self.theirs.plan(query.statement), end="\n\n", flush=True)
+        if role:
+            self.act_as(None)
 
     def report(self) -> bool:
         total = self.kinds.total()
@@ -141,9 +196,11 @@ class Run:
         share = self.counts["offend"] / max(1, total - self.counts["skipped"])
         counts = ", ".join(f"{self.counts[what]} {what}" for what in ("with rows", "skipped", "differ"))
         offenders = "" if self.options.results_only else f", {self.counts['offend']} offend ({share:.2%})"
+        if self.counts["counted"]:
+            print(f"messages grow with rows in {self.counts['grow']} of {self.counts['counted']} queries")
         print(f"plans: {total} queries, {counts}{offenders}")
         judged_enough = self.counts["skipped"] < SKIPPED_SHARE_MAX * total
-        return judged_enough and not self.counts["differ"] and share < OFFENDERS_SHARE_MAX
+        return judged_enough and not self.counts["differ"] + self.counts["grow"] and share < OFFENDERS_SHARE_MAX
 
 
 def parse_options() -> argparse.Namespace:
@@ -152,7 +209,7 @@ def parse_options() -> argparse.Namespace:
     add("--seed", type=int, default=0)
     add("--queries", type=int, default=5000)
     add("--query", type=int, nargs="+", metavar="NUMBER", help="run only these, and print their plans")
-    add("--kind", nargs="+", choices=EdgeCaseGenerator.kinds, metavar="KIND", help="run only these kinds")
+    add("--kind", nargs="+", choices=KINDS, metavar="KIND", help="run only these kinds")
     add("--rows", type=int, default=100_000, help="the size of the largest tables")
     add("--nodes", type=int, default=1, help="with more than one, each table is split into four shards")
     add("--examples", type=int, default=0, metavar="N", help="print plans for N findings of each verdict")
@@ -172,21 +229,26 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> bool:
     options = parse_options()
-    data, generator = Data(options.rows), EdgeCaseGenerator if options.edge_cases else Generator
+    data, generator = Data(options.rows), EdgeCaseGenerator if options.edge_cases else ApplicationGenerator
+    access = list(plan_applications.definitions(options.seed))
     drawn = (
         (n, [generator(data, options.seed, n, variant).query() for variant in range(options.variants)])
         for n in options.query or range(1, options.queries + 1)
     )
     queries = ((n, variants) for n, variants in drawn if not options.kind or variants[0].kind in options.kind)
     if options.print:
-        print(*(f"{sql};" for sql in definitions()), sep="\n")
-        print(*(f"/* {n} */ {query.statement}" for n, variants in queries for query in variants), sep="\n")
+        print(*(f"{sql};" for sql in [*definitions(), *access]), sep="\n")
+        for n, query in ((n, query) for n, variants in queries for query in variants):
+            print(f"/* {n}{f' as {query.role}' if query.role else ''} */ {query.statement}")
         return True
-    with both(options.nodes) as (ours, theirs):
-        began = time.monotonic()
+    with Cluster(options.nodes, ["--memory=1GB"]) as nodes, control() as theirs:
+        began, ours = time.monotonic(), Session(nodes.ports()[0])
         for sql in options.set:
             ours.require(sql)
         load(data, ours, theirs, split=options.nodes > 1)
+        for sql in access:
+            ours.require(sql)
+            theirs.require(sql)
         print(
             f"seed {options.seed}, {options.rows} rows, loaded in {time.monotonic() - began:.0f} s",
             flush=True,
@@ -195,7 +257,7 @@ def main() -> bool:
             sys.exit('EXPLAIN (ANALYZE, FORMAT JSON) does not report "Rows Read". Use --results-only.')
         for session in ours, theirs:
             session.set("statement_timeout", options.timeout)
-        run = Run(options, ours, theirs)
+        run = Run(options, nodes, ours, theirs)
         try:
             for number, variants in queries:
                 run.check(number, variants)
