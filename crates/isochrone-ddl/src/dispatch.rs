@@ -2,7 +2,9 @@
 
 use isochrone_catalog::text_search::{CONFIGURATION, DICTIONARY};
 use isochrone_kv::BoxFuture;
-use isochrone_syntax::ast::{Access, Ddl, DropObjects, ObjectChange, ObjectKind, ObjectRef, RelationAction};
+use isochrone_syntax::ast::{
+    Access, AlterRelation, Ddl, DropObjects, ObjectChange, ObjectKind, ObjectRef, RelationAction,
+};
 use isochrone_types::Error;
 
 use crate::access::policies;
@@ -79,15 +81,20 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, statement: &'a Ddl) -> BoxFuture<'a,
 pub fn cascades(statement: &Ddl) -> bool {
     match statement {
         Ddl::Drop(DropObjects { cascade, .. }) | Ddl::Access(Access::DropOwned { cascade, .. }) => *cascade,
-        Ddl::AlterRelation(alter) => alter.actions.iter().any(|action| {
-            matches!(
-                action,
-                RelationAction::DropColumn { cascade: true, .. }
-                    | RelationAction::DropConstraint { cascade: true, .. }
-            )
-        }),
+        Ddl::AlterRelation(alter) => alter_cascades(alter),
         _ => false,
     }
+}
+
+/// [`cascades`] for ALTER of a relation.
+pub fn alter_cascades(alter: &AlterRelation) -> bool {
+    alter.actions.iter().any(|action| {
+        matches!(
+            action,
+            RelationAction::DropColumn { cascade: true, .. }
+                | RelationAction::DropConstraint { cascade: true, .. }
+        )
+    })
 }
 
 async fn alter_object(

@@ -81,7 +81,7 @@ use crate::evaluator::Internal;
 
 pub use bulk::loader::{Loader, Target};
 pub use concurrency::overlay::Statement;
-pub use dispatch::{cascades, run};
+pub use dispatch::{alter_cascades, cascades, run};
 pub use indexes::backfill::build_index_online;
 pub use indexes::builds::building;
 pub use indexes::index::{IndexStart, OnlineIndex, abandon_index, finish_index, start_index};
@@ -142,6 +142,8 @@ pub struct DdlState {
     /// Indexes, by their table's oid and their id, that the last statement has filled with other rows than
     /// those of the snapshot. The transaction must not read them (OS1).
     pub newer_indexes: Vec<(u32, u32)>,
+    /// The running statement leaves its rewrite to [`bulk::online`].
+    pub rehearsal: Option<bulk::online::Rehearsal>,
     /// Checks of foreign keys that wait for COMMIT.
     pub deferred: Deferred,
     /// Triggers that do.

@@ -22,9 +22,6 @@ use crate::{DdlContext, access, bare_name, wrong_kind};
 /// ALTER of a relation. ALTER TABLE takes one of any kind, and so does the renaming of a column.
 pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -> Result<(), Error> {
     let (name, kind, actions) = (&statement.relation.name, statement.kind, &statement.actions);
-    if statement.concurrently {
-        return Err(Error::unsupported("ALTER TABLE .. CONCURRENTLY"));
-    }
     if let [RelationAction::RenameColumn(old, new)] = &actions[..]
         && ctx.names().find(name)?.is_none()
         && ctx.names().composite_named(name).is_some()

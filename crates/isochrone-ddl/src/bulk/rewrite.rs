@@ -193,6 +193,10 @@ pub(crate) async fn rewrite_table(
 ) -> Result<u64, Error> {
     // Checks that wait hold keys of the old types.
     ctx.state.deferred.refuse("ALTER TABLE", old, true)?;
+    if let Some(rehearsal) = &mut ctx.state.rehearsal {
+        rehearsal.rewrites = true;
+        return Ok(0);
+    }
     let mut loader = Loader::new(
         ctx.store(),
         new,

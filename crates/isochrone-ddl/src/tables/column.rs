@@ -17,6 +17,7 @@ use isochrone_syntax::ast::{ColumnAction, ColumnDefinition, Expr, NewType};
 use isochrone_syntax::quoted;
 use isochrone_types::{CastContext, Datum, Error, Settings, SqlState, Type, can_cast};
 
+use crate::bulk::online::NewValue;
 use crate::bulk::rewrite::{check_not_null, contains_null, has_rows, rewrite_table};
 use crate::indexes::index_keys;
 use crate::sequence::SequenceChange;
@@ -52,6 +53,13 @@ async fn fill(
     at: usize,
     value: &Formula,
 ) -> Result<(), Error> {
+    if let Some(rehearsal) = &mut ctx.state.rehearsal {
+        rehearsal.values.push(NewValue {
+            table: table.clone(),
+            column: next.columns[at].id,
+            formula: value.clone(),
+        });
+    }
     let mut next = fresh_copy(ctx, next).await?;
     // The new rows hold every value.
     next.columns.iter_mut().for_each(|column| column.missing = None);

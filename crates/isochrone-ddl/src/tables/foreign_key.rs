@@ -237,7 +237,7 @@ async fn check_rows(ctx: &mut DdlContext<'_>, table: u32, key: &ForeignKeyDescri
     let (child, parent) = (ctx.table(table)?, ctx.table(key.parent)?);
     let link = Link::new(&ctx.catalog(), &child, key)?;
     check_columns(&link)?;
-    if key.not_valid || refers_to_nothing(ctx, &child, key) {
+    if key.not_valid || crate::bulk::online::has_skipped_rows(ctx) || refers_to_nothing(ctx, &child, key) {
         return Ok(());
     }
     let (mut children, mut parents) = (Reader::at_one_moment(ctx, &child, &parent).await?, None);

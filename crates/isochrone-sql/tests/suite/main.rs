@@ -39,6 +39,7 @@ mod names;
 mod notify;
 mod older_snapshots;
 mod online_ddl;
+mod online_rewrites;
 mod partitioned_ddl;
 mod plans;
 mod privileges;

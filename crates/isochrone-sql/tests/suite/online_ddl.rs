@@ -6,7 +6,7 @@ use super::table_locks::{Waiting, cluster};
 const BEGIN: &str = "begin isolation level read committed; select from other";
 
 /// The build stands still when it is no longer polled.
-async fn poll_until(mut build: impl Future<Output = ()> + Unpin, has_begun: impl Fn() -> bool) {
+pub(super) async fn poll_until(mut build: impl Future<Output = ()> + Unpin, has_begun: impl Fn() -> bool) {
     while !has_begun() {
         tokio::select! {
             biased;

@@ -3,6 +3,7 @@
 mod compound;
 pub(crate) mod migration;
 pub(crate) mod online_index;
+mod online_rewrite;
 mod reindex;
 pub(crate) mod routines;
 pub(crate) mod select_into;
@@ -15,11 +16,14 @@ use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::Routine;
 use isochrone_ddl::access::Need;
+use isochrone_ddl::bulk::online::{self, Shadow};
 use isochrone_ddl::evaluator::Internal;
 use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::{DdlContext, IndexStart, OnlineIndex, Statement as _, routine, view};
 use isochrone_kv::BoxFuture;
-use isochrone_syntax::ast::{CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, RelationAction};
+use isochrone_syntax::ast::{
+    AlterRelation, CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, RelationAction,
+};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::output::OutputColumn;
@@ -36,6 +40,7 @@ use super::{Portal, Session};
 pub(crate) fn is_retryable(statement: &Ddl, alone: bool) -> bool {
     match statement {
         Ddl::CreateIndex(_) => !alone,
+        Ddl::AlterRelation(alter) => !alter.concurrently,
         Ddl::Reindex(statement) => {
             statement.kind.is_relation() && matches!(reindex::is_concurrent(statement), Ok(false))
         }
@@ -75,6 +80,11 @@ pub(crate) async fn define(
         }
         Ddl::CreateIndex(create) if alone => {
             create_index_online(session, create, &portal.prepared.text).await?
+        }
+        Ddl::AlterRelation(alter) if alter.concurrently => {
+            let work: BoxFuture<'_, _> =
+                Box::pin(online_rewrite::run(session, alter, &portal.prepared.text, last));
+            work.await?
         }
         Ddl::CreateRoutine(_) => create_routine(session, job).await?,
         Ddl::Truncate(truncate) => routines::truncate(session, job, truncate).await?,
@@ -201,6 +211,9 @@ pub(crate) enum Job<'a> {
     StartIndex(&'a CreateIndex, &'a str),
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),
+    /// The first and the last step of an online rewrite, with the statement's text.
+    Rehearse(&'a AlterRelation, &'a str),
+    Switch(&'a AlterRelation, &'a str, &'a tokio::sync::Mutex<Shadow>),
     RowEstimate(u32, u64),
     /// Binds the old definitions of a table or a routine.
     Migrate(u32),
@@ -218,6 +231,7 @@ pub(crate) enum Made {
     Routine(Option<Arc<Routine>>),
     Table(Option<TableDescriptor>),
     Index(IndexStart),
+    Shadow(Option<Box<Shadow>>),
     Nothing,
 }
 
@@ -231,6 +245,7 @@ impl isochrone_ddl::Statement for Job<'_> {
     fn cascades(&self) -> bool {
         match self {
             Job::Statement(statement, _) => isochrone_ddl::cascades(statement),
+            Job::Rehearse(alter, _) | Job::Switch(alter, ..) => isochrone_ddl::alter_cascades(alter),
             // ON COMMIT DROP.
             Job::BeforeCommit => true,
             _ => false,
@@ -240,7 +255,11 @@ impl isochrone_ddl::Statement for Job<'_> {
 
 impl<'a> Job<'a> {
     pub(crate) fn text(&self) -> &'a str {
-        if let Job::Statement(_, text) | Job::StartIndex(_, text) = self { text } else { "" }
+        match self {
+            Job::Statement(_, text) | Job::StartIndex(_, text) => text,
+            Job::Rehearse(_, text) | Job::Switch(_, text, _) => text,
+            _ => "",
+        }
     }
 
     /// The statement's first words.
@@ -249,6 +268,7 @@ impl<'a> Job<'a> {
             Job::Statement(statement, _) => return statement.tag(),
             Job::CreateAs(..) => "CREATE TABLE AS",
             Job::StartIndex(..) | Job::FinishIndex(_) | Job::AbandonIndex(_) => "CREATE INDEX",
+            Job::Rehearse(..) | Job::Switch(..) => "ALTER TABLE",
             Job::Restore(_) | Job::Rewind(_) => "RESTORE",
             Job::BeforeTruncate(_) => "TRUNCATE TABLE",
             Job::BeforeLock(_) => "LOCK TABLE",
@@ -274,6 +294,15 @@ impl<'a> Job<'a> {
             }
             Job::StartIndex(create, _) => {
                 return isochrone_ddl::start_index(ctx, create).await.map(Made::Index);
+            }
+            Job::Rehearse(alter, _) => {
+                let work: BoxFuture<'_, _> = Box::pin(online::rehearse(ctx, alter));
+                return work.await.map(|shadow| Made::Shadow(shadow.map(Box::new)));
+            }
+            Job::Switch(alter, _, shadow) => {
+                let mut shadow = shadow.lock().await;
+                let work: BoxFuture<'_, _> = Box::pin(online::switch(ctx, alter, &mut shadow));
+                work.await?
             }
             Job::Statement(statement, _) => isochrone_ddl::run(ctx, statement).await?,
             Job::FinishIndex(online) => isochrone_ddl::finish_index(ctx, online).await?,

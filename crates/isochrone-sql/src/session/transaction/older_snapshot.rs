@@ -166,8 +166,9 @@ async fn is_empty(txn: &mut dyn KvTxn, table: &TableDescriptor) -> Result<bool, 
     Ok(true)
 }
 
-/// Whether PostgreSQL, too, has given the table new storage. It does not for a new primary key or REINDEX
-/// (which use up an index id), or for some changes of a column's type. A refreshed view keeps its rows there.
+/// Whether PostgreSQL, too, has given the table new storage. It does not for some changes of a column's type,
+/// nor for a new primary key or REINDEX. Those two use up an index id, and so does a concurrent rewrite. A
+/// refreshed view keeps its rows there.
 fn is_emptied_in_postgresql(then: &TableDescriptor, now: &TableDescriptor) -> bool {
     let may_be_relabelled = |ty| {
         matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_) | Type::Inet | Type::Oid | Type::Varbit(_))
@@ -184,8 +185,7 @@ fn is_emptied_in_postgresql(then: &TableDescriptor, now: &TableDescriptor) -> bo
         return false;
     }
     let new_indexes = now.indexes.iter().filter(|index| index.id >= then.next_index_id).count() as u32;
-    retyped.iter().any(is_converted)
-        || retyped.is_empty()
-            && (&then.primary.columns, then.next_index_id + new_indexes)
-                == (&now.primary.columns, now.next_index_id)
+    then.next_index_id + new_indexes == now.next_index_id
+        && (retyped.iter().any(is_converted)
+            || retyped.is_empty() && then.primary.columns == now.primary.columns)
 }
