@@ -49,13 +49,14 @@ impl Roles {
 
     /// Is it a role of etcd, a role with permissions on keys, or a member of either?
     pub fn reaches_keys(&self, role: u32) -> bool {
-        let mut roles = self.memberships(role, false).into_iter().filter_map(|oid| self.0.get(&oid));
+        let groups = self.memberships(role, false);
+        let mut roles = groups.iter().filter_map(|oid| self.0.get(oid));
         roles.any(|role| role.name.starts_with(ROLE_PREFIX) || !role.keys.is_empty())
     }
 
     /// The permissions on keys that a role has or inherits, each with its place in [`KEY_ACCESS`].
     pub fn key_permissions(&self, role: u32) -> impl Iterator<Item = (&Keys, u8)> {
-        let roles = self.memberships(role, true).into_iter().filter_map(|oid| self.0.get(&oid));
-        roles.flat_map(|role| role.keys.iter().map(|(keys, access)| (keys, *access)))
+        let roles = Vec::from_iter(self.memberships(role, true).iter().filter_map(|oid| self.0.get(oid)));
+        roles.into_iter().flat_map(|role| role.keys.iter().map(|(keys, access)| (keys, *access)))
     }
 }

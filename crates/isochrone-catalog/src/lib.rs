@@ -23,6 +23,7 @@ pub mod grants;
 pub mod hierarchy;
 pub mod host;
 pub mod large_objects;
+pub mod links;
 pub mod names;
 pub mod objects;
 pub mod oids;

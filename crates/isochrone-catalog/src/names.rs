@@ -23,6 +23,7 @@ use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, SqlState, Type};
 
 use crate::host::Host;
+use crate::links::Link;
 use crate::registry::SystemTable;
 use crate::schemas::{ALIAS, SYSTEM};
 use crate::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
@@ -131,8 +132,11 @@ impl Names {
     }
 
     fn composite_in(&self, schema: &str, name: &str) -> Option<u32> {
-        let mut named =
-            self.snapshot.types.values().filter(|t| matches!(t.ty, Type::Composite(_)) && t.name == name);
+        let mut named = self
+            .snapshot
+            .types
+            .with(&[Link::name(name)])
+            .filter(|t| matches!(t.ty, Type::Composite(_)) && t.name == name);
         let found = named.find(|t| self.snapshot.schema_oid(schema) == Some(t.schema))?;
         self.admits(schema, found.ty.oid()).then_some(found.parts.oid)
     }

@@ -3,6 +3,7 @@
 //! Privileges are given by their letters, as `\dp` shows them. Where there are several, one is enough.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -10,7 +11,7 @@ use crate::CatalogSnapshot;
 use crate::descriptor::TableDescriptor;
 use crate::grants::{Grants, Kind, OWNER, PRIVILEGES, acl_name, bits, is_restricted};
 use crate::oids::PUBLIC_OID;
-use crate::roles::{DATABASE_OWNER, MONITOR, PUBLIC, READ_ALL, Roles, SUPERUSER, WRITE_ALL};
+use crate::roles::{DATABASE_OWNER, MONITOR, PUBLIC, READ_ALL, Reach, Roles, SUPERUSER, WRITE_ALL};
 use crate::settings::Settings;
 
 /// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
@@ -50,10 +51,12 @@ impl CatalogSnapshot {
     }
 
     /// The role, and those whose privileges it has in this database.
-    pub fn effective_roles(&self, role: u32) -> BTreeSet<u32> {
-        let mut roles = self.roles.memberships(role, true);
-        roles.extend(roles.contains(&self.owner(self.database)).then_some(DATABASE_OWNER));
-        roles
+    pub fn effective_roles(&self, role: u32) -> Arc<BTreeSet<u32>> {
+        let roles = self.roles.memberships(role, true);
+        match roles.contains(&self.owner(self.database)) {
+            true => self.roles.0.groups(role, Reach::AsDatabaseOwner),
+            false => roles,
+        }
     }
 
     /// May it act as the owner of an object? `public` is the database owner's until it is given away.
@@ -133,12 +136,11 @@ impl CatalogSnapshot {
         if self.roles.is_superuser(role) {
             return (u32::MAX, u32::MAX);
         }
-        let mut roles = self.effective_roles(role);
+        let roles = self.effective_roles(role);
         // A large object can have any oid.
         let is_large = grants.kind == Kind::LargeObject;
-        roles.extend(
-            (grants.oid == PUBLIC_OID && !is_large && self.owns(role, PUBLIC_OID)).then_some(grants.owner),
-        );
+        let owner =
+            (grants.oid == PUBLIC_OID && !is_large && self.owns(role, PUBLIC_OID)).then_some(grants.owner);
         let mut acl = grants.acl(0);
         acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
         let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
@@ -151,7 +153,7 @@ impl CatalogSnapshot {
         }
         acl.0
             .iter()
-            .filter(|item| item[0] == PUBLIC || roles.contains(&item[0]))
+            .filter(|item| item[0] == PUBLIC || Some(item[0]) == owner || roles.contains(&item[0]))
             .fold((0, 0), |sum, item| (sum.0 | item[1], sum.1 | item[2]))
     }
 

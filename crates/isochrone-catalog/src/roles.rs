@@ -3,6 +3,8 @@
 //! A trusted client that logs in under a name that no role has is the first superuser, and sees it under that
 //! name, its *alias*. To all others it is `root`. Only [`Roles::at_login`] treats an unknown name so.
 
+mod map;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -10,6 +12,9 @@ use isochrone_base::Key;
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
 use isochrone_types::strings::unicode;
 use isochrone_types::{Error, SqlState};
+
+pub(crate) use self::map::Reach;
+pub use self::map::RoleMap;
 
 /// Some keys, as etcd names them: the first and the end. Without an end it is one key, and the end 0 means none.
 pub type Keys = (Key, Key);
@@ -104,12 +109,14 @@ impl RoleDescriptor {
 
 /// All roles by oid, [`PUBLIC`] among them.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Roles(pub BTreeMap<u32, Arc<RoleDescriptor>>);
+pub struct Roles(pub RoleMap);
 
 impl Default for Roles {
     fn default() -> Roles {
         let all = PREDEFINED.into_iter().chain([(PUBLIC, "public"), (SUPERUSER, SUPERUSER_NAME)]);
-        Roles(all.map(|(oid, name)| (oid, Arc::new(RoleDescriptor::new(oid, name)))).collect())
+        let mut roles = RoleMap::default();
+        roles.extend(all.map(|(oid, name)| (oid, Arc::new(RoleDescriptor::new(oid, name)))));
+        Roles(roles)
     }
 }
 
@@ -121,7 +128,7 @@ impl Roles {
 
     /// The role of exactly this name.
     pub fn named(&self, name: &str) -> Option<u32> {
-        self.iter().find(|role| role.name == name).map(|role| role.oid)
+        self.0.named(name).find(|oid| *oid != PUBLIC)
     }
 
     /// The role that a login name stands for. 28000 for an unknown name that was probably meant as a role's:
@@ -188,15 +195,8 @@ impl Roles {
     }
 
     /// The role and those that it is a member of, at any distance. `inherited`: only those whose privileges it has.
-    pub fn memberships(&self, oid: u32, inherited: bool) -> BTreeSet<u32> {
-        let (mut found, mut todo) = (BTreeSet::from([oid]), vec![oid]);
-        while let Some(oid) = todo.pop() {
-            let role = self.0.get(&oid).filter(|role| !inherited || role.has("inherit"));
-            todo.extend(
-                role.into_iter().flat_map(|role| role.member_of.keys()).filter(|oid| found.insert(**oid)),
-            );
-        }
-        found
+    pub fn memberships(&self, oid: u32, inherited: bool) -> Arc<BTreeSet<u32>> {
+        self.0.groups(oid, if inherited { Reach::Inherited } else { Reach::All })
     }
 
     /// Names and values of the defaults of settings that a role has in one database, or in all (0).

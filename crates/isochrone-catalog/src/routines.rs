@@ -3,12 +3,12 @@
 pub mod aggregate;
 pub mod body;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_types::{Type, Volatility};
 
 use crate::descriptor::ViewSource;
+use crate::links::{Indexed, Link};
 
 /// The type of a parameter or a result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -275,39 +275,32 @@ impl Routine {
 
 /// The routines of a database.
 #[derive(Clone, Debug, Default)]
-pub struct Routines {
-    by_oid: BTreeMap<u32, Arc<Routine>>,
-    by_name: BTreeMap<Arc<str>, BTreeSet<u32>>,
-}
+pub struct Routines(pub Indexed<Routine>);
 
 impl Routines {
     /// Adds, replaces or removes one.
     pub fn put(self: &mut Arc<Self>, oid: u32, routine: Option<Routine>) {
-        let this = Arc::make_mut(self);
-        if let Some(old) = this.by_oid.remove(&oid)
-            && this.by_name.get_mut(&*old.name).is_some_and(|oids| oids.remove(&oid) && oids.is_empty())
-        {
-            this.by_name.remove(&*old.name);
-        }
-        if let Some(routine) = routine {
-            this.by_name.entry(routine.name.as_str().into()).or_default().insert(oid);
-            this.by_oid.insert(oid, Arc::new(routine));
+        let all = &mut Arc::make_mut(self).0;
+        match routine {
+            Some(routine) => all.insert(oid, Arc::new(routine)),
+            None => _ = all.remove(&oid),
         }
     }
 
     /// By oid.
     pub fn get(&self, oid: u32) -> Option<&Arc<Routine>> {
-        self.by_oid.get(&oid)
+        self.0.get(&oid)
     }
 
     /// All, by oid.
     pub fn all(&self) -> impl Iterator<Item = &Arc<Routine>> {
-        self.by_oid.values()
+        self.0.values()
     }
 
     /// Those of this name in any schema.
     pub fn named(&self, name: &str) -> impl Iterator<Item = &Arc<Routine>> + use<'_> {
-        self.by_name.get(name).into_iter().flatten().map(|oid| &self.by_oid[oid])
+        let found = self.0.links.get(Link::name(name)).filter_map(|oid| self.get(oid));
+        Vec::from_iter(found.filter(|routine| routine.name == name)).into_iter()
     }
 }
 

@@ -85,16 +85,23 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.0[at..].iter().flat_map(|chunk| chunk.iter()).skip(index).map(|(key, _)| key)
     }
 
-    /// The values but for the chunks that `other` shares: all that differ from it, and some more.
-    pub fn unshared<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a V> {
-        let shared = |chunk: &Arc<Vec<(K, V)>>| {
-            other.0.get(other.place(&chunk[0].0).0).is_some_and(|c| Arc::ptr_eq(c, chunk))
-        };
-        self.0
-            .iter()
-            .filter(move |chunk| !shared(chunk))
-            .flat_map(|chunk| chunk.iter())
-            .map(|(_, value)| value)
+    /// The entries that `other` lacks, or has with a value that is not the same. Shared chunks are skipped.
+    pub fn unlike<'a>(
+        &'a self,
+        other: &'a Self,
+        is_same: fn(&V, &V) -> bool,
+    ) -> impl Iterator<Item = &'a (K, V)> {
+        let unshared = self.0.iter().filter_map(move |chunk| {
+            let (at, Ok(index) | Err(index)) = other.place(&chunk[0].0);
+            (!other.0.get(at).is_some_and(|c| Arc::ptr_eq(c, chunk))).then_some((chunk, at, index))
+        });
+        unshared.flat_map(move |(chunk, at, index)| {
+            let mut theirs = other.0[at..].iter().flat_map(|chunk| chunk.iter()).skip(index).peekable();
+            chunk.iter().filter(move |(key, value)| {
+                while theirs.next_if(|(k, _)| k < key).is_some() {}
+                theirs.next_if(|(k, _)| k == key).is_none_or(|(_, v)| !is_same(value, v))
+            })
+        })
     }
 
     /// The values that are wanted, to change them.
@@ -132,14 +139,16 @@ mod tests {
             let (key, before) = (n * 617 % 1_000, map.clone());
             let old = if n < 1_500 {
                 map.insert(key, n);
-                assert!(map.unshared(&before).any(|v| *v == n));
+                assert!(map.unlike(&before, i32::eq).eq([&(key, n)]));
                 plain.insert(key, n)
             } else {
                 assert_eq!(map.remove(&key).as_ref(), plain.get(&key));
                 plain.remove(&key)
             };
             assert_eq!(before.get(&key), old.as_ref());
-            assert!(map.unshared(&before).count() <= CHUNK_MAX + 1);
+            assert!(before.unlike(&map, i32::eq).copied().eq(old.map(|old| (key, old))));
+            let copied = map.0.iter().filter(|chunk| !before.0.iter().any(|c| Arc::ptr_eq(c, chunk)));
+            assert!(copied.map(|chunk| chunk.len()).sum::<usize>() <= CHUNK_MAX + 1);
             assert!(map.values().eq(plain.values()));
             assert!(map.keys_from(key).eq(plain.range(key..).map(|e| e.0)));
         }

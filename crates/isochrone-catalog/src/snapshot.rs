@@ -20,6 +20,7 @@ use crate::descriptor::{
     CommentDescriptor, DatabaseDescriptor, ExtensionDescriptor, ForeignKeyDescriptor, IndexDescriptor,
     SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use crate::links::{Indexed, Link, Links};
 use crate::oids::PUBLIC_OID;
 use crate::publication::Publication;
 use crate::routines::Routines;
@@ -38,6 +39,8 @@ pub const PLPGSQL_OID: u32 = 13_500;
 pub const FIRST_DATABASE: u32 = 5;
 /// Databases that clients look for.
 const OTHER_DATABASES: [(&str, u32); 2] = [("postgres", 6), ("template1", 1)];
+
+static PREDEFINED_ROLES: LazyLock<Arc<crate::roles::Roles>> = LazyLock::new(Arc::default);
 
 static NEXT_STAMP: AtomicU64 = AtomicU64::new(1);
 
@@ -87,25 +90,25 @@ pub struct CatalogSnapshot {
     /// In the root: the other databases, by oid.
     others: BTreeMap<u32, (Arc<str>, Arc<CatalogSnapshot>)>,
     tables: SharedMap<u32, TableEntry>,
-    sequences: SharedMap<u32, Arc<SequenceDescriptor>>,
+    /// The index of `tables`.
+    links: Links,
+    sequences: Indexed<SequenceDescriptor>,
     /// By schema and name.
     names: BTreeMap<String, SharedMap<Arc<str>, Object>>,
     /// Those that users have made, and `public`: names and oids.
     schemas: BTreeMap<String, u32>,
     /// Domains, composite types, ranges and multiranges by oid.
-    pub types: BTreeMap<u32, Arc<TypeDescriptor>>,
+    pub types: Indexed<TypeDescriptor>,
     /// Publications by oid.
     pub publications: BTreeMap<u32, Arc<Publication>>,
     /// Enums by oid.
-    pub enums: BTreeMap<u32, Arc<EnumDescriptor>>,
+    pub enums: Indexed<EnumDescriptor>,
     /// Functions and procedures.
     pub routines: Arc<Routines>,
     /// Operators, casts and the other small named objects.
     pub objects: Arc<crate::objects::SchemaObjects>,
     extensions: BTreeMap<u32, ExtensionDescriptor>,
     comments: SharedMap<u32, Arc<CommentDescriptor>>,
-    /// Oids of parent and child of every foreign key.
-    references: SharedMap<(u32, u32), ()>,
     pub(crate) hierarchy: crate::hierarchy::Hierarchy,
 }
 
@@ -126,21 +129,21 @@ impl CatalogSnapshot {
             stamp: next_stamp(),
             version: 0,
             database,
-            roles: Arc::default(),
+            roles: PREDEFINED_ROLES.clone(),
             grants: SharedMap::default(),
             owner_only: SharedMap::default(),
             temporary: None,
             others: BTreeMap::new(),
-            types: BTreeMap::new(),
-            enums: BTreeMap::new(),
+            types: Indexed::default(),
+            enums: Indexed::default(),
             publications: BTreeMap::new(),
             tables: SharedMap::default(),
-            sequences: SharedMap::default(),
+            sequences: Indexed::default(),
             names: BTreeMap::new(),
             comments: SharedMap::default(),
             routines: Arc::default(),
             objects: Arc::default(),
-            references: SharedMap::default(),
+            links: Links::default(),
             hierarchy: Default::default(),
             schemas: BTreeMap::from([(PUBLIC.to_string(), PUBLIC_OID)]),
             extensions: BTreeMap::from([(PLPGSQL_OID, plpgsql())]),
@@ -292,11 +295,7 @@ impl CatalogSnapshot {
         &self,
         parent: u32,
     ) -> impl Iterator<Item = (&Arc<TableDescriptor>, &ForeignKeyDescriptor)> {
-        let children = self
-            .references
-            .keys_from((parent, 0))
-            .take_while(move |(of, _)| *of == parent)
-            .filter_map(|(_, child)| self.tables.get(child));
+        let children = self.links.get(Link::ForeignKey(parent)).filter_map(|child| self.tables.get(&child));
         children.flat_map(move |e| {
             e.table.foreign_keys.iter().filter(move |k| k.parent == parent).map(|k| (&e.table, k))
         })
@@ -375,7 +374,7 @@ impl CatalogSnapshot {
 
     /// The table whose keys carry this id.
     pub fn table_by_key_id(&self, table_id: u32) -> Option<&TableEntry> {
-        self.tables.values().find(|t| t.table.table_id == table_id)
+        self.links.get(Link::KeyId(table_id)).find_map(|oid| self.tables.get(&oid))
     }
 
     /// An index by its (derived) oid.
@@ -407,28 +406,61 @@ impl CatalogSnapshot {
         self.sequences.values()
     }
 
-    /// A copy without the tables and sequences that `other` has too, and without those of row ids.
+    /// The tables that have any of these keys, by oid (LN1).
+    pub fn tables_with(&self, links: &[Link]) -> impl Iterator<Item = &Arc<TableDescriptor>> + use<'_> {
+        self.links.any(links).into_iter().filter_map(|oid| Some(&self.tables.get(&oid)?.table))
+    }
+
+    /// Likewise the sequences.
+    pub fn sequences_with(&self, links: &[Link]) -> impl Iterator<Item = &Arc<SequenceDescriptor>> + use<'_> {
+        self.sequences.with(links)
+    }
+
+    /// The sequences that the columns of a table own, by oid.
+    pub fn sequences_of(&self, table: u32) -> impl Iterator<Item = &Arc<SequenceDescriptor>> {
+        let is_owned = move |s: &&Arc<SequenceDescriptor>| s.owned_by.is_some_and(|(of, _)| of == table);
+        self.sequences.with(&[Link::uses(table)]).filter(is_owned)
+    }
+
+    /// The keys of all that uses an object, or an index or a sequence that goes with it.
+    pub fn links_to(&self, oid: u32) -> Vec<Link> {
+        let table = self.tables.get(&oid).into_iter();
+        let indexes = table.flat_map(|e| e.table.named_indexes()).map(|index| index_oid(oid, index.id));
+        indexes.chain(self.sequences_of(oid).map(|s| s.oid)).chain([oid]).map(Link::uses).collect()
+    }
+
+    /// A copy without the relations, types and routines that `other` has too, and without the sequences of
+    /// row ids. It serves to list them, and not to look up names.
     pub fn apart_from(&self, other: &CatalogSnapshot) -> CatalogSnapshot {
-        let mut part =
-            CatalogSnapshot { tables: SharedMap::default(), sequences: SharedMap::default(), ..self.clone() };
-        for entry in self.tables.unshared(&other.tables).filter(|e| other.tables.get(&e.table.oid).is_none())
-        {
-            part.tables.insert(entry.table.oid, entry.clone());
-        }
-        for s in self
-            .sequences
-            .unshared(&other.sequences)
-            .filter(|s| other.sequences.get(&s.oid).is_none() && !self.is_row_id(s.oid))
-        {
-            part.sequences.insert(s.oid, s.clone());
+        let mut part = CatalogSnapshot {
+            sequences: self.sequences.apart_from(&other.sequences),
+            types: self.types.apart_from(&other.types),
+            enums: self.enums.apart_from(&other.enums),
+            routines: Arc::new(Routines(self.routines.0.apart_from(&other.routines.0))),
+            objects: self.objects.clone(),
+            schemas: self.schemas.clone(),
+            ..CatalogSnapshot::empty(self.database)
+        };
+        part.tables.extend(self.tables.unlike(&other.tables, |_, _| true).cloned());
+        for oid in Vec::from_iter(part.sequences().map(|s| s.oid).filter(|oid| self.is_row_id(*oid))) {
+            part.sequences.remove(&oid);
         }
         part
     }
 
-    /// The oids of the tables and sequences that may be different, or missing, in `other`.
+    /// The oids of the tables and sequences that `other` lacks or has replaced.
     pub fn relations_unlike<'a>(&'a self, other: &'a CatalogSnapshot) -> impl Iterator<Item = u32> {
-        let tables = self.tables.unshared(&other.tables).map(|entry| entry.table.oid);
-        tables.chain(self.sequences.unshared(&other.sequences).map(|sequence| sequence.oid))
+        let tables = self.tables_unlike(other).map(|table| table.oid);
+        tables.chain(self.sequences.unlike(&other.sequences).map(|sequence| sequence.oid))
+    }
+
+    fn tables_unlike<'a>(
+        &'a self,
+        other: &'a CatalogSnapshot,
+    ) -> impl Iterator<Item = &'a Arc<TableDescriptor>> {
+        self.tables
+            .unlike(&other.tables, |a, b| Arc::ptr_eq(&a.table, &b.table))
+            .map(|(_, entry)| &entry.table)
     }
 
     /// 42P07 if the name is taken in the schema.
@@ -463,13 +495,13 @@ impl CatalogSnapshot {
 
     /// Adds or replaces a table, and the names of its indexes.
     pub fn put_table(&mut self, table: TableDescriptor, valid_from: Timestamp) {
-        self.remove_table(table.oid);
+        let old = self.take_table(table.oid);
+        self.links.replace(table.oid, old.as_deref(), Some(&table));
         let names = self.names.entry(table.schema.clone()).or_default();
         for (name, object) in names_of(&table) {
             names.insert(name.into(), object);
         }
         self.hierarchy.add(&table);
-        self.references.extend(table.foreign_keys.iter().map(|k| ((k.parent, table.oid), ())));
         self.tables.insert(table.oid, TableEntry { table: Arc::new(table), valid_from });
     }
 
@@ -483,13 +515,16 @@ impl CatalogSnapshot {
 
     /// Takes out a table and its indexes' names.
     pub fn remove_table(&mut self, oid: u32) {
-        if let Some(TableEntry { table, .. }) = self.tables.remove(&oid) {
-            for key in &table.foreign_keys {
-                self.references.remove(&(key.parent, oid));
-            }
-            self.hierarchy.remove(&table);
-            self.forget_names(&table.schema, names_of(&table).map(|(name, _)| name));
-        }
+        let old = self.take_table(oid);
+        self.links.replace(oid, old.as_deref(), None);
+    }
+
+    /// The same, but it leaves the table's links to the caller.
+    fn take_table(&mut self, oid: u32) -> Option<Arc<TableDescriptor>> {
+        let TableEntry { table, .. } = self.tables.remove(&oid)?;
+        self.hierarchy.remove(&table);
+        self.forget_names(&table.schema, names_of(&table).map(|(name, _)| name));
+        Some(table)
     }
 
     /// Takes out a sequence.

@@ -15,13 +15,15 @@ use std::collections::BTreeSet;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::bound::{Address, Binding, BoundText};
+use isochrone_catalog::links::Link;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::definition::{self, Site};
+use isochrone_types::search::text_search::built_in::UNACCENT;
 use isochrone_types::{Error, SqlState, Type};
 
 use self::definitions::{Definition, Part};
-use self::lost::{LostName, lost_names};
+use self::lost::{EXTENSION, LostName, lost_names};
 pub use self::unbound::{migrate, to_migrate};
 use crate::drop::{depended_on, restricted};
 use crate::{DdlContext, access};
@@ -53,9 +55,16 @@ async fn drop_dependents(
     lost: &[LostName],
     cascade: bool,
 ) -> Result<bool, Error> {
+    if lost.is_empty() {
+        return Ok(false);
+    }
     let (names, mut has_dropped) = (ctx.names(), false);
     let may_use = unbound::may_name(lost);
-    for definition in definitions::all(&names.snapshot).take_while(|_| !lost.is_empty()) {
+    // The dictionary of unaccent is lost with its extension, which has another oid.
+    let dictionary = lost.iter().filter(|name| name.kind == EXTENSION).map(|_| UNACCENT);
+    let oids = BTreeSet::from_iter(lost.iter().map(|name| name.oid).chain(dictionary));
+    let links = Vec::from_iter(oids.into_iter().flat_map(|oid| before.snapshot.links_to(oid)));
+    for definition in definitions::with(&names.snapshot, &links) {
         ctx.settings.interrupt.check()?;
         // Cluster version 1 gives a sequence a new oid when it restarts. A text finds it by its name.
         let is_replaced = |oid| {
@@ -129,7 +138,7 @@ pub(crate) fn describe(names: &Names, address: Address) -> String {
         format!("{} {}", routine.kind(), names.signature(routine))
     } else if let Some(object) = catalog.objects.get(oid) {
         names.describe_object(object)
-    } else if oid == isochrone_types::search::text_search::built_in::UNACCENT {
+    } else if oid == UNACCENT {
         format!("extension {name}")
     } else if let Some(shown) = names.shown(oid) {
         let other = if catalog.sequence_by_oid(oid).is_some() { "sequence" } else { "index" };
@@ -189,11 +198,7 @@ pub(crate) fn check_retype(ctx: &DdlContext<'_>, column: Address) -> Result<(), 
 pub(crate) fn check_layout(ctx: &DdlContext<'_>, types: &BTreeSet<Type>) -> Result<(), Error> {
     let names = ctx.names();
     let is_among = |ty: Type| types.contains(&ty.element().unwrap_or(ty));
-    // A bound text has its oids in decimal. Most have none of these, and need not be decoded.
-    let oids = types.iter().flat_map(|ty| [ty.oid(), ty.array_oid()].into_iter().chain(ty.relation()));
-    let oids = Vec::from_iter(oids.map(|oid| oid.to_string()));
-    let may_make = |d: &Definition| d.is_bound() && oids.iter().any(|oid| d.text.contains(oid.as_str()));
-    for definition in definitions::all(&names.snapshot).filter(may_make) {
+    for definition in definitions::with(&names.snapshot, &links_to(types)).filter(|d| d.is_bound()) {
         let makes = |binding: &Binding| match binding {
             Binding::Constant(ty, _) => is_among(*ty),
             Binding::Object(oid) => {
@@ -212,6 +217,11 @@ pub(crate) fn check_layout(ctx: &DdlContext<'_>, types: &BTreeSet<Type>) -> Resu
     Ok(())
 }
 
+/// The keys of all that uses these types.
+pub(crate) fn links_to(types: &BTreeSet<Type>) -> Vec<Link> {
+    types.iter().copied().map(Link::uses_type).collect()
+}
+
 fn in_use(ctx: &DdlContext<'_>, definition: Definition) -> Error {
     Error::unsupported(format!("this change of a type that {} uses", definition.describe(ctx)))
         .with_hint("Drop that definition first, and create it again afterwards.")
@@ -225,7 +235,7 @@ pub(crate) fn check_constructors(
 ) -> Result<(), Error> {
     let names = definition::qualifying(&ctx.names());
     let is_among = |oid| Type::from_oid(oid).is_some_and(|ty| types.contains(&ty.element().unwrap_or(ty)));
-    for old in definitions::all(&before.snapshot).filter(|d| !d.is_restricted()) {
+    for old in definitions::with(&before.snapshot, &links_to(types)).filter(|d| !d.is_restricted()) {
         ctx.settings.interrupt.check()?;
         let (Ok(mut text), site) = (old.bound(before), old.site) else { continue };
         // Only a bound text keeps the fields of its row constructors.

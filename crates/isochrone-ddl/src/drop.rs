@@ -180,8 +180,8 @@ pub(crate) fn owned_sequences(
     column: Option<u32>,
 ) -> Vec<u32> {
     ctx.catalog()
-        .sequences()
-        .filter(|s| s.owned_by.is_some_and(|(t, c)| t == table.oid && column.is_none_or(|id| id == c)))
+        .sequences_of(table.oid)
+        .filter(|s| s.owned_by.is_some_and(|(_, c)| column.is_none_or(|id| id == c)))
         .map(|s| s.oid)
         .collect()
 }

@@ -184,7 +184,7 @@ async fn set_schema(ctx: &mut DdlContext<'_>, oid: u32, schema: &str) -> Result<
         let message = format!("cannot move owned sequence \"{}\" into another schema", sequence.name);
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
-    let owned = catalog.sequences().filter(|s| s.owned_by.is_some_and(|(t, _)| t == oid)).map(|s| s.oid);
+    let owned = catalog.sequences_of(oid).map(|s| s.oid);
     let mut moved = BTreeMap::new();
     for oid in owned.chain([oid]) {
         let Some((from, name)) = catalog.name_of(oid) else { continue };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::links::Link;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
 use isochrone_catalog::{codec, store};
 use isochrone_gateway::locks::Mode;
@@ -118,8 +119,8 @@ pub(crate) async fn drop_callers(
     cascade: bool,
 ) -> Result<(), Error> {
     let names = ctx.names();
-    for table in names.snapshot.tables().filter(|table| table.triggers.list.iter().any(|t| t.function == oid))
-    {
+    let users = names.snapshot.tables_with(&[Link::uses(oid)]);
+    for table in users.filter(|table| table.triggers.list.iter().any(|t| t.function == oid)) {
         let mut next = TableDescriptor::clone(table);
         for trigger in next.triggers.list.extract_if(.., |t| t.function == oid) {
             let dependent = format!("trigger {} on {}", trigger.name, described(ctx, table.oid));

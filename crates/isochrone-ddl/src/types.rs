@@ -185,7 +185,7 @@ fn put(ctx: &mut DdlContext<'_>, t: TypeDescriptor) -> Result<(), Error> {
         check_uses(ctx, &t.parts)?;
     }
     ctx.put_row(ctx.key(t.ty.oid()), Some(codec::encode_type(&t)), temporary, |c| {
-        _ = c.types.insert(t.ty.oid(), Arc::new(t))
+        c.types.insert(t.ty.oid(), Arc::new(t))
     })
 }
 

@@ -8,12 +8,13 @@
 //!
 //! [`check_change`] sees every descriptor that is written, and [`with_dependents`] every relation that goes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::links::Link;
 use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_kv::BoxFuture;
@@ -269,9 +270,10 @@ async fn create(
     Ok(table)
 }
 
-/// Oids of the views that have such a source.
-fn dependents(ctx: &DdlContext<'_>, on: impl Fn(&ViewSource) -> bool) -> Vec<u32> {
-    ctx.catalog().tables().filter(|t| t.sources().iter().any(&on)).map(|t| t.oid).collect()
+/// Oids of the views that have a source with this oid, if it passes a test.
+fn dependents(ctx: &DdlContext<'_>, oid: u32, on: impl Fn(&ViewSource) -> bool) -> Vec<u32> {
+    let has_it = |t: &TableDescriptor| t.sources().iter().any(|source| source.oid == oid && on(source));
+    ctx.catalog().tables_with(&[Link::uses(oid)]).filter(|t| has_it(t)).map(|t| t.oid).collect()
 }
 
 fn depended_on(ctx: &DdlContext<'_>, what: &str, view: u32) -> Error {
@@ -290,28 +292,25 @@ pub(crate) fn with_dependents(
     cascade: bool,
 ) -> Result<BTreeSet<u32>, Error> {
     let catalog = ctx.catalog();
-    let mut readers: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-    for view in catalog.tables() {
-        view.topic_source().into_iter().for_each(|source| readers.entry(source).or_default().push(view.oid));
-        for source in view.sources() {
+    let reads = |view: &TableDescriptor, oid: u32| {
+        let is_part = |source: &ViewSource| {
             let owner = catalog.sequence_by_oid(source.oid).and_then(|s| s.owned_by).map(|(table, _)| table);
-            for oid in
-                owner.or(catalog.index_by_oid(source.oid).map(|(t, _)| t.oid)).into_iter().chain([source.oid])
-            {
-                readers.entry(oid).or_default().push(view.oid);
-            }
-        }
-    }
+            source.oid == oid || owner.or(catalog.index_by_oid(source.oid).map(|(t, _)| t.oid)) == Some(oid)
+        };
+        view.topic_source() == Some(oid) || view.sources().iter().any(is_part)
+    };
     let (mut going, mut next): (BTreeSet<u32>, _) = (relations.iter().copied().collect(), relations.to_vec());
     while let Some(oid) = next.pop() {
+        let users = catalog.tables_with(&catalog.links_to(oid));
+        let mut readers = Vec::from_iter(users.filter(|view| reads(view, oid)).map(|view| view.oid));
         // Partitions are parts of their table, and other children depend on it.
         for child in catalog.children(oid) {
             match child.partition_of() {
                 Some(_) => next.extend(going.insert(child.oid).then_some(child.oid)),
-                None => readers.entry(oid).or_default().push(child.oid),
+                None => readers.push(child.oid),
             }
         }
-        for view in readers.remove(&oid).into_iter().flatten().filter(|view| going.insert(*view)) {
+        for view in readers.into_iter().filter(|view| going.insert(*view)) {
             if !cascade {
                 return Err(depended_on(ctx, &described(ctx, oid), view));
             }
@@ -342,10 +341,10 @@ pub(crate) async fn before_alter(
             };
         }
         DropColumn { name, cascade: true, .. } if let Some(at) = table.position_of(name) => {
-            dependents(ctx, |s| s.oid == table.oid && s.uses(table.columns[at].id))
+            dependents(ctx, table.oid, |s| s.uses(table.columns[at].id))
         }
         DropConstraint { name, cascade: true, .. } if *name == table.primary.name => {
-            dependents(ctx, |s| s.oid == table.oid && s.needs_key)
+            dependents(ctx, table.oid, |s| s.needs_key)
         }
         _ => return Ok(()),
     };
@@ -357,15 +356,17 @@ pub(crate) async fn before_alter(
 
 /// Drops the views that use a column.
 pub(crate) async fn drop_readers(ctx: &mut DdlContext<'_>, table: u32, column: u32) -> Result<(), Error> {
-    drop_relations(ctx, &dependents(ctx, |s| s.oid == table && s.uses(column)), true).await
+    drop_relations(ctx, &dependents(ctx, table, |s| s.uses(column)), true).await
 }
 
 /// Oids of the views that name a type, or use a column of it.
 pub(crate) fn users_of_type(ctx: &DdlContext<'_>, oid: u32) -> Vec<u32> {
     let is_it = |c: &ColumnDescriptor| c.declared().element().unwrap_or(c.declared()).oid() == oid;
-    dependents(ctx, |s| {
-        s.oid == oid || ctx.table(s.oid).is_ok_and(|t| t.columns.iter().any(|c| is_it(c) && s.uses(c.id)))
-    })
+    let mut views = BTreeSet::from_iter(dependents(ctx, oid, |_| true));
+    for table in ctx.catalog().tables_with(&[Link::uses(oid)]).filter(|t| t.columns.iter().any(is_it)) {
+        views.extend(dependents(ctx, table.oid, |s| table.columns.iter().any(|c| is_it(c) && s.uses(c.id))));
+    }
+    views.into_iter().collect()
 }
 
 /// VW1: a type is about to go.
@@ -402,7 +403,7 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
         };
     }
     for column in old.columns.iter().filter(|c| new.column(c.id).is_none_or(|n| n.ty != c.ty)) {
-        let Some(view) = dependents(ctx, |s| s.oid == old.oid && s.uses(column.id)).pop() else { continue };
+        let Some(view) = dependents(ctx, old.oid, |s| s.uses(column.id)).pop() else { continue };
         let what = format!("column {} of {}", column.name, described(ctx, old.oid));
         return Err(match new.column(column.id) {
             None => depended_on(ctx, &what, view),
@@ -414,7 +415,7 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
         });
     }
     if old.primary.columns != new.primary.columns
-        && let Some(view) = dependents(ctx, |s| s.oid == old.oid && s.needs_key).pop()
+        && let Some(view) = dependents(ctx, old.oid, |s| s.needs_key).pop()
     {
         return Err(depended_on(ctx, &format!("constraint {}", old.primary.name), view));
     }

@@ -138,11 +138,14 @@ fn merge(then: &CatalogSnapshot, now: &CatalogSnapshot) -> CatalogSnapshot {
             catalog.grants.insert(oid, then.grants_on(oid, Kind::Schema).into());
         }
     }
-    then.enums.iter().for_each(|(oid, ty)| _ = catalog.enums.entry(*oid).or_insert_with(|| ty.clone()));
-    for (oid, old) in then.types.iter() {
+    for old in then.enums.values().filter(|old| !now.enums.contains_key(&old.oid)) {
+        catalog.enums.insert(old.oid, old.clone());
+    }
+    for old in then.types.values() {
         // Stored values have the attributes of their time.
-        let ty = catalog.types.entry(*oid).or_insert_with(|| old.clone());
-        Arc::make_mut(ty).parts = old.parts.clone();
+        let mut ty = now.types.get(&old.ty.oid()).unwrap_or(old).clone();
+        Arc::make_mut(&mut ty).parts = old.parts.clone();
+        catalog.types.insert(old.ty.oid(), ty);
     }
     // Later views may read older tables. Later tables only explain why they cannot be read.
     for table in now.tables().filter(|table| then.table_by_oid(table.oid).is_none()) {

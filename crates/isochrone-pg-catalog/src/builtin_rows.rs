@@ -130,17 +130,17 @@ pub(crate) fn rows(s: &Source) -> Vec<Vec<Datum>> {
     } else {
         &[]
     };
-    let asked = s.among("oid");
-    listed
-        .iter()
-        .filter(|e| asked.as_ref().is_none_or(|oids| oids.contains(&e.oid("oid"))))
-        .map(|e| row(*e, s))
-        .collect()
+    let Some(oids) = s.only.clone().or_else(|| s.among("oid")).filter(|_| !listed.is_empty()) else {
+        return listed.iter().map(|e| row(*e, s)).collect();
+    };
+    let found = oids.iter().filter_map(|oid| listed.binary_search_by_key(oid, |e| e.oid("oid")).ok());
+    found.map(|at| row(listed[at], s)).collect()
 }
 
 /// The rows of `pg_proc` for the extensions that the database has.
 pub(crate) fn extension_functions(s: &Source) -> Rows {
-    let rows = s.names.extension_functions().map(|(function, extension)| {
+    let functions = s.names.extension_functions().filter(|(function, _)| s.concerns(function.oid("oid")));
+    let rows = functions.map(|(function, extension)| {
         let mut row = row(function, s);
         set!(s, row; pronamespace: s.schema_oid(&extension.schema), prolang: C);
         row

@@ -14,7 +14,7 @@ use crate::types::{collation, function, type_rows};
 use crate::{Rows, Source, opclass};
 
 fn all<'a>(s: &Source<'a>) -> impl Iterator<Item = &'a TypeDescriptor> + use<'a> {
-    s.names.snapshot.types.values().map(|t| &**t)
+    s.types().into_iter().map(|t| &**t)
 }
 
 pub(crate) fn pg_type(s: &Source) -> Rows {

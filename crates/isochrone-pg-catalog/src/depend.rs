@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_catalog::bound::{self, BoundText, objects_in};
+use isochrone_catalog::bound::{self, BoundText};
 use isochrone_catalog::builtin;
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::oids::{
@@ -132,29 +132,6 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
     out
 }
 
-/// The tables whose parts may have rows that the query asks for. Most ask who owns a sequence, or what depends on a table.
-fn concerned<'a>(s: &'a Source) -> impl Iterator<Item = &'a Arc<TableDescriptor>> {
-    let catalog = &s.names.snapshot;
-    let of_sequences =
-        s.among("objid").is_some_and(|all| all.iter().all(|oid| catalog.sequence_by_oid(*oid).is_some()));
-    let on = s
-        .among("refobjid")
-        .filter(|all| all.len() == 1)
-        .and_then(|all| Some(&catalog.table_by_oid(*all.first()?)?.table));
-    s.tables().take_while(move |_| !of_sequences).filter(move |t| {
-        on.is_none_or(|on| {
-            let mut texts =
-                t.columns.iter().flat_map(|c| &c.default).chain(t.indexes.iter().flat_map(|i| i.texts()));
-            // A stored expression that is not bound has the name, with its quotes doubled.
-            let name = on.name.split(['"', '\'']).next().unwrap_or_default();
-            t.oid == on.oid
-                || t.view.is_some()
-                || t.foreign_keys.iter().any(|k| k.parent == on.oid)
-                || texts.any(|text| text.contains(name) || objects_in(text).contains(&on.oid))
-        })
-    })
-}
-
 pub(crate) fn pg_depend(s: &Source) -> Rows {
     let (catalog, mut out) = (&s.names.snapshot, Vec::new());
     let mut add = |this, on, kind| out.push(dependency(s, this, on, kind));
@@ -176,7 +153,7 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
     for (function, e) in s.names.extension_functions() {
         add((PG_PROC, function.oid("oid"), 0), (PG_EXTENSION, e.oid, 0), "e");
     }
-    for e in catalog.enums.values() {
+    for e in s.enums() {
         add((PG_TYPE, e.oid, 0), (PG_NAMESPACE, e.schema, 0), "n");
         add((PG_TYPE, e.oid + 1, 0), (PG_TYPE, e.oid, 0), "i");
     }
@@ -190,7 +167,7 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
             add(this, (class, used.oid, used.column), if class == PG_CLASS { "a" } else { "n" });
         }
     }
-    for routine in catalog.routines.all() {
+    for routine in s.routines() {
         let uses =
             BTreeSet::from_iter(routine.aggregate.iter().flat_map(|a| a.uses()).map(bound::Address::of));
         for used in uses.into_iter().filter(|used| s.names.name_at(*used).is_some()) {
@@ -207,6 +184,6 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
             );
         }
     }
-    concerned(s).flat_map(|table| of_table(s, table)).for_each(|(this, on, kind)| add(this, on, kind));
+    s.tables().flat_map(|table| of_table(s, table)).for_each(|(this, on, kind)| add(this, on, kind));
     Ok(out)
 }

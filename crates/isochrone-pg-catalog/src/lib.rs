@@ -29,6 +29,7 @@ mod index_faults;
 mod initial_privileges;
 pub mod keys;
 mod locks;
+mod narrowing;
 mod objects;
 mod opclass;
 mod partition_constraint;

@@ -136,6 +136,7 @@ fn holds(
         Kind::Table | Kind::Column | Kind::AnyColumn => {
             let mut system = names.db.registry().tables();
             if (privilege, option) == ("SELECT", false)
+                && catalog.name_of(oid).is_none()
                 && system.any(|t| t.oid == oid && catalog.allows_as_monitor(role, t.schema, t.name))
             {
                 return true;

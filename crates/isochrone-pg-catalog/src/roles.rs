@@ -28,7 +28,7 @@ impl Source<'_> {
 }
 
 pub(crate) fn pg_authid(s: &Source) -> Rows {
-    let rows = s.names.snapshot.roles.iter().map(|r| {
+    let rows = s.roles().into_iter().map(|r| {
         row!(s; oid: r.oid, rolname: s.role_name(r.oid), rolsuper: r.has("superuser"), rolinherit: r.has("inherit"),
             rolcreaterole: r.has("createrole"), rolcreatedb: r.has("createdb"), rolcanlogin: r.has("login"),
             rolreplication: r.has("replication"), rolbypassrls: r.has("bypassrls"), rolconnlimit: r.connections,
@@ -38,12 +38,8 @@ pub(crate) fn pg_authid(s: &Source) -> Rows {
 }
 
 pub(crate) fn pg_auth_members(s: &Source) -> Rows {
-    let all = s
-        .names
-        .snapshot
-        .roles
-        .iter()
-        .flat_map(|r| r.member_of.iter().map(|(group, admin)| (r.oid, *group, *admin)));
+    let all =
+        s.roles().into_iter().flat_map(|r| r.member_of.iter().map(|(group, admin)| (r.oid, *group, *admin)));
     Ok(all.map(|(member, group, admin)| row!(s; roleid: group, member: member, grantor: SUPERUSER, admin_option: admin)).collect())
 }
 

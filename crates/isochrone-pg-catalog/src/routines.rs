@@ -85,7 +85,7 @@ pub(crate) fn pg_proc(s: &Source) -> Rows {
             prosrc: if is_standard { "" } else { &r.body }, prosqlbody: is_standard.then(|| sql_of(&r.body)),
             proconfig: r.config.first().map(|_| array(Type::Text, r.config.iter().map(|(n, v)| format!("{n}={v}")))))
     };
-    Ok(s.names.snapshot.routines.all().map(row).collect())
+    Ok(s.routines().into_iter().map(row).collect())
 }
 
 fn triggers<'s>(s: &'s Source) -> impl Iterator<Item = (&'s Arc<TableDescriptor>, &'s Trigger)> {
@@ -118,7 +118,7 @@ pub(crate) fn pg_trigger(s: &Source) -> Rows {
 
 pub(crate) fn pg_depend(s: &Source) -> Rows {
     let mut out = Vec::new();
-    for r in s.names.snapshot.routines.all() {
+    for r in s.routines() {
         let types = r.types().filter(|ty| ty.or(Type::Void).is_user_defined()).map(|ty| (PG_TYPE, ty.oid()));
         let all = types.chain([(PG_NAMESPACE, r.schema)]).chain(r.plpgsql.then_some((PG_LANGUAGE, PLPGSQL)));
         out.extend(all.map(|(class, oid)| dependency(s, (PG_PROC, r.oid, 0), (class, oid, 0), "n")));

@@ -8,8 +8,12 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::links::{Indexed, Linked};
 use isochrone_catalog::registry::SystemTable;
-use isochrone_catalog::relation::{VirtualContext, VirtualTable};
+use isochrone_catalog::relation::VirtualContext;
+use isochrone_catalog::roles::{PUBLIC, RoleDescriptor};
+use isochrone_catalog::routines::Routine;
+use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor};
 use isochrone_gateway::database::Database;
 use isochrone_types::{Datum, Error, Type};
 
@@ -65,21 +69,6 @@ pub(crate) fn array(element: Type, items: impl IntoIterator<Item = impl Cell>) -
     Datum::array(element, items.into_iter().map(Cell::datum).collect())
 }
 
-/// Columns that say which relation a row belongs to, by its oid or name.
-pub(crate) const RELATION_KEYS: &[(&str, &[&str])] = &[
-    ("pg_type", &["oid"]),
-    ("pg_class", &["oid", "relname"]),
-    ("pg_attribute", &["attrelid"]),
-    ("pg_attrdef", &["adrelid"]),
-    ("pg_index", &["indrelid", "indexrelid"]),
-    ("pg_constraint", &["conrelid"]),
-    ("pg_inherits", &["inhrelid"]),
-    ("pg_partitioned_table", &["partrelid"]),
-    ("pg_trigger", &["tgrelid"]),
-    ("pg_sequence", &["seqrelid"]),
-    ("pg_rewrite", &["ev_class"]),
-];
-
 /// One reading of a computed table.
 pub(crate) struct Source<'a> {
     pub context: VirtualContext<'a>,
@@ -90,8 +79,8 @@ pub(crate) struct Source<'a> {
     blank: Row,
     /// Rows of built-in types that those of others are copied from, by oid.
     pub(crate) patterns: std::sync::Mutex<std::collections::BTreeMap<u32, Row>>,
-    /// The relations that the query asks about, if it names them. An index or a row type counts as its table.
-    only: Option<BTreeSet<u32>>,
+    /// The objects that the query asks about, if it names them: see [`crate::narrowing`].
+    pub(crate) only: Option<BTreeSet<u32>>,
 }
 
 impl<'a> Source<'a> {
@@ -113,38 +102,7 @@ impl<'a> Source<'a> {
             )
             .unwrap_or_default(),
         };
-        let catalog = &names.snapshot;
-        let relations = |value: &Datum| -> Vec<u32> {
-            match value.as_str() {
-                Some(name) => catalog
-                    .schemas()
-                    .filter_map(|(schema, _)| {
-                        let stored =
-                            catalog.object(schema, name).map(|o| isochrone_catalog::Found::Stored(o).oid());
-                        stored.or_else(|| names.db.registry().table(schema, name).map(|v| v.oid))
-                    })
-                    .collect(),
-                None => vec![crate::functions::oid(value)],
-            }
-        };
-        let only = context
-            .among
-            .iter()
-            .filter(|(at, _)| table.is_key(*at))
-            .min_by_key(|(_, values)| values.len())
-            .map(|(_, values)| {
-                values
-                    .iter()
-                    .flat_map(relations)
-                    .map(|oid| {
-                        catalog
-                            .index_by_oid(oid)
-                            .map(|(t, _)| t.oid)
-                            .or_else(|| Type::from_oid(oid & !1)?.relation())
-                            .unwrap_or(oid)
-                    })
-                    .collect()
-            });
+        let only = crate::narrowing::concerned(table, context.among, names);
         Source {
             context,
             db: Database::of(names),
@@ -211,13 +169,47 @@ impl<'a> Source<'a> {
             .filter(|q| !catalog.is_row_id(q.oid))
     }
 
-    /// Likewise the system's relations.
+    /// Likewise the enums.
+    pub fn enums(&self) -> Vec<&'a Arc<EnumDescriptor>> {
+        self.listed(&self.names.snapshot.enums)
+    }
+
+    /// Likewise the other types that users have made.
+    pub fn types(&self) -> Vec<&'a Arc<TypeDescriptor>> {
+        self.listed(&self.names.snapshot.types)
+    }
+
+    /// Likewise the routines.
+    pub fn routines(&self) -> Vec<&'a Arc<Routine>> {
+        self.listed(&self.names.snapshot.routines.0)
+    }
+
+    fn listed<T: Linked>(&self, all: &'a Indexed<T>) -> Vec<&'a Arc<T>> {
+        match &self.only {
+            Some(only) => only.iter().filter_map(|oid| all.get(oid)).collect(),
+            None => all.values().collect(),
+        }
+    }
+
+    /// Likewise the roles.
+    pub fn roles(&self) -> Vec<&'a Arc<RoleDescriptor>> {
+        let roles = &self.names.snapshot.roles;
+        match &self.only {
+            Some(only) => {
+                only.iter().filter(|oid| **oid != PUBLIC).filter_map(|oid| roles.0.get(oid)).collect()
+            }
+            None => roles.iter().collect(),
+        }
+    }
+
+    /// Whether the query can see rows of the object with this oid.
+    pub fn concerns(&self, oid: u32) -> bool {
+        self.only.as_ref().is_none_or(|only| only.contains(&oid))
+    }
+
+    /// The system's relations that the query can see rows of.
     pub fn system(&self) -> impl Iterator<Item = &'a Arc<SystemTable>> {
-        self.names
-            .db
-            .registry()
-            .tables()
-            .filter(|v| self.only.as_ref().is_none_or(|only| only.contains(&v.oid)))
+        self.names.db.registry().tables().filter(|v| self.concerns(v.oid))
     }
 
     pub fn schema_oid(&self, schema: &str) -> u32 {

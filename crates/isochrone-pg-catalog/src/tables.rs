@@ -292,10 +292,7 @@ pub(crate) fn all() -> Vec<SystemTable> {
                     .map(|c| ColumnDescriptor { hidden: true, ..c }),
             );
         }
-        let keys = crate::source::RELATION_KEYS
-            .iter()
-            .find(|(table, _)| *table == name)
-            .map_or(&[][..], |(_, keys)| keys);
+        let keys = crate::narrowing::keys(name);
         SystemTable { schema, name, oid, columns, keys, query, read }
     };
     let listed = include_str!("data/relations.txt").lines().skip(1).map(|line| {

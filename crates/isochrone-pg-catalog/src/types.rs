@@ -59,7 +59,9 @@ pub(crate) fn function(name: &str) -> u32 {
 
 pub(crate) fn pg_type(s: &Source) -> Rows {
     let mut out = Vec::new();
-    for ty in Type::all_scalar().filter(|ty| builtin::entry("pg_type", ty.oid()).is_none()) {
+    for ty in
+        Type::all_scalar().filter(|ty| s.concerns(ty.oid()) && builtin::entry("pg_type", ty.oid()).is_none())
+    {
         let schema = extension_of(s.names, ty).map_or(SYSTEM_OID, |e| s.schema_oid(&e.schema));
         out.extend(type_rows(
             s,
@@ -69,7 +71,7 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
             if ty.is_string() { Type::Text } else { Type::Bytea },
         ));
     }
-    for e in s.names.snapshot.enums.values() {
+    for e in s.enums() {
         let mut rows = type_rows(s, e.oid, &e.name, e.schema, Type::Int4);
         set!(s, rows[0]; typtype: "e", typcategory: "E", typinput: function("enum_in"), typoutput: function("enum_out"),
             typreceive: function("enum_recv"), typsend: function("enum_send"));
@@ -85,7 +87,7 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
 }
 
 pub(crate) fn pg_enum(s: &Source) -> Rows {
-    let labels = s.names.snapshot.enums.values().flat_map(|e| e.labels.iter().map(|l| (e.oid, l)));
+    let labels = s.enums().into_iter().flat_map(|e| e.labels.iter().map(|l| (e.oid, l)));
     Ok(labels
         .map(|(ty, l)| row!(s; oid: l.oid, enumtypid: ty, enumsortorder: l.order, enumlabel: &*l.name))
         .collect())

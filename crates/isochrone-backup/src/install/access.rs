@@ -112,7 +112,7 @@ pub(super) async fn roles(
 ) -> Result<RoleMap, Error> {
     let (here, options, mut map) =
         (ctx.root().roles.clone(), &restored.job.options, RoleMap(BTreeMap::new()));
-    for (&oid, role) in &restored.roles.0 {
+    for (&oid, role) in restored.roles.0.iter() {
         let is_same = |name: &str| restored.same_cluster || name == role.name || oid < oids::FIRST_USER_OID;
         let namesake = here.iter().find(|other| options.matches_roles && other.name == role.name);
         if let Some(same) = here.0.get(&oid).filter(|other| is_same(&other.name)).or(namesake) {

@@ -9,6 +9,7 @@ use isochrone_types::{Error, Type};
 use crate::Names;
 use crate::collations::Collation;
 use crate::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::links::Link;
 
 impl Names {
     /// The user-defined type that a name stands for: a table stands for the type of its rows, and `_t` for `t[]`.
@@ -47,8 +48,9 @@ impl Names {
     /// The type of this name in a schema, arrays aside.
     pub fn type_in(&self, schema: &str, name: &str) -> Option<Type> {
         let (catalog, oid) = (&self.snapshot, self.snapshot.schema_oid(schema)?);
-        let enums = catalog.enums.values().map(|e| (e.schema, &e.name, Type::Enum(e.oid)));
-        let mut all = enums.chain(catalog.types.values().map(|t| (t.schema, &t.name, t.ty)));
+        let named = [Link::name(name)];
+        let enums = catalog.enums.with(&named).map(|e| (e.schema, &e.name, Type::Enum(e.oid)));
+        let mut all = enums.chain(catalog.types.with(&named).map(|t| (t.schema, &t.name, t.ty)));
         all.find(|t| t.0 == oid && t.1 == name)
             .map(|t| t.2)
             .or_else(|| Some(Type::row_of(catalog.table(self.schema_name(oid)?, name)?.table.oid)))

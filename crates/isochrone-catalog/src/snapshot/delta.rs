@@ -67,7 +67,7 @@ impl Delta {
         let names = [before, after].map(|root| root.databases().map(|(name, oid)| (oid, name)));
         delta.compare(CLUSTER, names, PartialEq::eq, Item::Database);
         if !Arc::ptr_eq(&before.roles, &after.roles) {
-            delta.compare_maps(CLUSTER, [&before.roles.0, &after.roles.0], Item::Role);
+            delta.compare_maps(CLUSTER, [&*before.roles.0, &*after.roles.0], Item::Role);
         }
         for new in after.everywhere() {
             match before.everywhere().find(|old| old.database == new.database) {
@@ -92,23 +92,20 @@ impl Delta {
         self.compare(database, schemas, PartialEq::eq, Item::Schema);
         let extensions = both.map(|c| c.extensions.values().map(|e| (e.oid, e)));
         self.compare(database, extensions, PartialEq::eq, Item::Extension);
-        let tables = [(old, new), (new, old)]
-            .map(|(a, b)| a.tables.unshared(&b.tables).map(|e| (e.table.oid, &e.table)));
+        let tables =
+            [(old, new), (new, old)].map(|(a, b)| a.tables_unlike(b).map(|table| (table.oid, table)));
         self.compare(database, tables, Arc::ptr_eq, Item::Table);
-        self.compare_shared(database, both.map(|c| &c.sequences), |s| s.oid, Item::Sequence);
-        self.compare_maps(database, both.map(|c| &c.types), Item::Type);
-        self.compare_maps(database, both.map(|c| &c.enums), Item::Enum);
+        self.compare_shared(database, both.map(|c| &c.sequences.by_oid), Item::Sequence);
+        self.compare_shared(database, both.map(|c| &c.types.by_oid), Item::Type);
+        self.compare_shared(database, both.map(|c| &c.enums.by_oid), Item::Enum);
         self.compare_maps(database, both.map(|c| &c.publications), Item::Publication);
         if !Arc::ptr_eq(&old.objects, &new.objects) {
             let objects = both.map(|c| c.objects.all().map(|o| (o.oid, o)));
             self.compare(database, objects, Arc::ptr_eq, Item::Object);
         }
-        if !Arc::ptr_eq(&old.routines, &new.routines) {
-            let routines = both.map(|c| c.routines.all().map(|r| (r.oid, r)));
-            self.compare(database, routines, Arc::ptr_eq, Item::Routine);
-        }
-        self.compare_shared(database, both.map(|c| &c.comments), |c| c.oid, Item::Comment);
-        self.compare_shared(database, both.map(|c| &c.grants), |g| g.oid, Item::Grants);
+        self.compare_shared(database, both.map(|c| &c.routines.0.by_oid), Item::Routine);
+        self.compare_shared(database, both.map(|c| &c.comments), Item::Comment);
+        self.compare_shared(database, both.map(|c| &c.grants), Item::Grants);
     }
 
     fn compare_maps<T>(
@@ -129,10 +126,10 @@ impl Delta {
         &mut self,
         database: u32,
         [old, new]: [&SharedMap<u32, Arc<T>>; 2],
-        oid: fn(&T) -> u32,
         item: fn(Arc<T>) -> Item,
     ) {
-        let values = [(old, new), (new, old)].map(|(a, b)| a.unshared(b).map(move |v| (oid(v), v)));
+        let values =
+            [(old, new), (new, old)].map(|(a, b)| a.unlike(b, Arc::ptr_eq).map(|(oid, value)| (*oid, value)));
         self.compare(database, values, Arc::ptr_eq, item);
     }
 
@@ -223,8 +220,8 @@ impl CatalogSnapshot {
                 self.put_table(Arc::unwrap_or_clone(table), valid_from);
             }
             Item::Sequence(sequence) => self.put_sequence(Arc::unwrap_or_clone(sequence)),
-            Item::Type(ty) => _ = self.types.insert(oid, ty),
-            Item::Enum(ty) => _ = self.enums.insert(oid, ty),
+            Item::Type(ty) => self.types.insert(oid, ty),
+            Item::Enum(ty) => self.enums.insert(oid, ty),
             Item::Routine(routine) => self.routines.put(oid, Some(Arc::unwrap_or_clone(routine))),
             Item::Object(object) => self.objects.put(oid, Some(object)),
             Item::Publication(publication) => _ = self.publications.insert(oid, publication),

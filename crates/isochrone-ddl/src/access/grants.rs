@@ -1,6 +1,6 @@
 //! GRANT, REVOKE, default privileges and owners. The grants on a database are in that database's own catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::grants::{Grants, Kind, OWNER, bits, privilege};
@@ -311,7 +311,8 @@ fn grantor(
     let best = names
         .snapshot
         .effective_roles(names.role)
-        .into_iter()
+        .iter()
+        .copied()
         .max_by_key(|role| (options(*role).count_ones(), *role == names.role));
     Ok(best.map_or((names.role, 0), |role| (role, options(role))))
 }
@@ -480,11 +481,19 @@ pub fn settle(ctx: &mut DdlContext<'_>) -> Result<(), Error> {
     if creator == SUPERUSER && now.grants.is_empty() {
         return Ok(());
     }
+    let changed = now.grants.unlike(&before.grants, Arc::ptr_eq).map(|(oid, _)| *oid);
+    let mut concerned = BTreeSet::from_iter(changed.chain(now.relations_unlike(&before)));
     let (before, objects) =
         (before.apart_from(&now).owned_objects(), now.apart_from(&before).owned_objects());
     // Without the catalog's lock, what differs in permanent objects is the work of others.
     let locked = ctx.state.overlay.is_some();
-    for grants in now.grants.values() {
+    for (oid, (kind, _)) in before.iter().filter(|(oid, _)| !objects.contains_key(oid)) {
+        concerned.insert(*oid);
+        if *kind == Kind::Schema {
+            concerned.extend(now.grants.values().filter(|g| g.defaults_in == Some(*oid)).map(|g| g.oid));
+        }
+    }
+    for grants in concerned.iter().filter_map(|oid| now.grants.get(oid)) {
         let object = grants.defaults_in.unwrap_or(grants.oid);
         let is_there =
             |id: &u32| *id == 0 || now.table_by_oid(object).is_some_and(|e| e.table.column(*id).is_some());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::{BoundText, is_bound};
 use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::links::Link;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::{CatalogSnapshot, Names};
 use isochrone_plan::definition::{self, Site};
@@ -40,18 +41,24 @@ pub(crate) struct Definition<'a> {
     pub text: &'a str,
 }
 
-/// All definitions of a database.
-pub(super) fn all(catalog: &CatalogSnapshot) -> impl Iterator<Item = Definition<'_>> {
-    catalog.tables_and_parts().flat_map(of_table).chain(catalog.routines.all().flat_map(of_routine))
+/// The definitions of the tables, types and routines that have any of these keys, and all that are not bound.
+pub(super) fn with<'a>(
+    catalog: &'a CatalogSnapshot,
+    links: &[Link],
+) -> impl Iterator<Item = Definition<'a>> + use<'a> {
+    let links = [links, &[Link::Unbound]].concat();
+    let tables = catalog.tables_with(&links).chain(catalog.types.with(&links).map(|t| &t.parts));
+    tables.flat_map(of_table).chain(catalog.routines.0.with(&links).flat_map(of_routine))
 }
 
-/// Those that may use a column of this relation. The others are told without being decoded, because ALTER
-/// TABLE asks once for each partition.
+/// Those that may use a column of this relation.
 pub(super) fn near(catalog: &CatalogSnapshot, relation: u32) -> impl Iterator<Item = Definition<'_>> {
-    let oid = relation.to_string();
-    all(catalog).filter(move |d| {
-        !d.is_bound() || d.site.holder() == relation || d.site.sources().is_some() || d.text.contains(&oid)
-    })
+    with(catalog, &[Link::uses(relation)])
+}
+
+/// Those that are not bound.
+pub(super) fn unbound(catalog: &CatalogSnapshot) -> impl Iterator<Item = Definition<'_>> {
+    with(catalog, &[]).filter(|definition| !definition.is_bound())
 }
 
 /// Those of one table, domain or routine.
@@ -93,6 +100,7 @@ fn of_table(table: &Arc<TableDescriptor>) -> Vec<Definition<'_>> {
         }
     }
     add(Site::View(Some(table)), Part::Whole, table.view.as_ref().map(|view| &*view.query));
+    debug_assert_eq!(all.len(), table.stored_texts().count(), "LN1: the index knows every definition");
     all
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::links::{Indexed, Linked};
 use isochrone_catalog::snapshot::index_oid;
 
 /// A name that an object has in one catalog and not in another.
@@ -17,6 +18,7 @@ pub(super) struct LostName {
 }
 
 pub(super) const LABEL: &str = "enum label";
+pub(super) const EXTENSION: &str = "extension";
 pub(super) const COLUMN: &str = "column";
 
 pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> Vec<LostName> {
@@ -29,7 +31,8 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
     for (oid, was) in before.relations_unlike(after).filter_map(|oid| Some((oid, before.name_of(oid)?))) {
         compare(oid, "relation", was, after.name_of(oid));
     }
-    let relations = before.relations_unlike(after).chain(before.types.values().map(|t| t.parts.oid));
+    let relations =
+        before.relations_unlike(after).chain(before.types.unlike(&after.types).map(|t| t.parts.oid));
     for (was, is) in relations.filter_map(|oid| before.table_or_parts(oid).zip(after.table_or_parts(oid))) {
         for c in was.columns.iter().filter(|_| !Arc::ptr_eq(was, is)) {
             compare(was.oid, COLUMN, ("", &c.name), is.column(c.id).map(|c| ("", &*c.name)));
@@ -44,7 +47,10 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
     for (oid, name) in &schemas[0] {
         compare(*oid, "schema", ("", name), schemas[1].get(oid).map(|name| ("", *name)));
     }
-    for (&oid, t) in &before.types {
+    // What has not been replaced loses its name only with that of its schema.
+    let has_lost_schema = schemas[0].iter().any(|(oid, name)| schemas[1].get(oid) != Some(name));
+    for t in concerned(&before.types, &after.types, has_lost_schema) {
+        let oid = t.ty.oid();
         compare(
             oid,
             "type",
@@ -52,7 +58,7 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
             after.types.get(&oid).map(|t| (new(t.schema), &*t.name)),
         );
     }
-    for r in before.routines.all() {
+    for r in concerned(&before.routines.0, &after.routines.0, has_lost_schema) {
         // With other defaults or names of parameters, it takes other calls.
         let now = after
             .routines
@@ -61,14 +67,16 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
         compare(r.oid, r.kind(), (old(r.schema), &r.name), now);
     }
     if let Some(was) = before.unaccent() {
-        compare(was.oid, "extension", ("", &was.name), after.unaccent().map(|is| ("", &*is.name)));
+        compare(was.oid, EXTENSION, ("", &was.name), after.unaccent().map(|is| ("", &*is.name)));
     }
-    for o in before.objects.all() {
+    for o in
+        before.objects.all().take_while(|_| has_lost_schema || !Arc::ptr_eq(&before.objects, &after.objects))
+    {
         let now = after.objects.get(o.oid).map(|is| (new(is.schema), &*is.name));
         compare(o.oid, o.definition.kind().word(), (old(o.schema), &o.name), now);
     }
-    for (&oid, e) in &before.enums {
-        let now = after.enums.get(&oid);
+    for e in concerned(&before.enums, &after.enums, has_lost_schema) {
+        let (oid, now) = (e.oid, after.enums.get(&e.oid));
         compare(oid, "type", (old(e.schema), &e.name), now.map(|e| (new(e.schema), &*e.name)));
         if let Some(now) = now.filter(|now| !Arc::ptr_eq(e, now) && e.labels.len() == now.labels.len()) {
             for (was, is) in e.labels.iter().zip(&*now.labels) {
@@ -77,4 +85,8 @@ pub(super) fn lost_names(before: &CatalogSnapshot, after: &CatalogSnapshot) -> V
         }
     }
     lost
+}
+
+fn concerned<'a, T: Linked>(before: &'a Indexed<T>, after: &'a Indexed<T>, all: bool) -> Vec<&'a Arc<T>> {
+    if all { before.values().collect() } else { before.unlike(after).collect() }
 }

@@ -48,6 +48,9 @@ pub(super) fn follow_renames(
     lost: &[LostName],
 ) -> Result<(), Error> {
     let (catalog, may_name) = (ctx.catalog(), may_name(lost));
+    if definitions::unbound(&catalog).next().is_none() {
+        return Ok(());
+    }
     // Aliases and the literals of rows rely on the positions of columns that they do not name.
     let gained = lost_names(&catalog, &before.snapshot);
     let has_new_layout = lost.iter().chain(&gained).any(|name| name.kind == COLUMN && !name.is_renamed);
@@ -55,7 +58,7 @@ pub(super) fn follow_renames(
         return Ok(());
     }
     for definition in
-        definitions::all(&catalog).filter(|d| needs_migration(d) && (has_new_layout || may_name(*d)))
+        definitions::unbound(&catalog).filter(|d| needs_migration(d) && (has_new_layout || may_name(*d)))
     {
         ctx.settings.interrupt.check()?;
         if definition.is_in_reach(ctx)
@@ -106,7 +109,7 @@ pub(super) fn check_captures(ctx: &DdlContext<'_>, before: &Names) -> Result<(),
         .filter(|name| ![LABEL, COLUMN].contains(&name.kind))
     {
         let word = search_word(&taken.name);
-        for definition in definitions::all(&names.snapshot).filter(|d| !d.is_bound()) {
+        for definition in definitions::unbound(&names.snapshot) {
             ctx.settings.interrupt.check()?;
             let has_it = |names, d: Definition| trial(names, d.site, d.text).0.contains(&taken.oid);
             if definition.text.to_ascii_lowercase().contains(&word)
@@ -130,7 +133,7 @@ fn needs_migration(definition: &Definition) -> bool {
 
 /// The tables, domains and routines that have definitions for [`migrate`].
 pub fn to_migrate(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
-    definitions::all(catalog).filter(needs_migration).map(|definition| definition.site.holder()).collect()
+    definitions::unbound(catalog).filter(needs_migration).map(|definition| definition.site.holder()).collect()
 }
 
 /// Binds the definitions of one of them. One that has lost what it names stays as it is, with a warning.

@@ -31,7 +31,7 @@ const LABELS_MAX: usize = 10_000;
 pub(crate) fn put(ctx: &mut DdlContext<'_>, e: EnumDescriptor) -> Result<(), Error> {
     check_free(ctx, Type::Enum(e.oid), e.schema, &e.name)?;
     ctx.put_row(ctx.key(e.oid), Some(codec::encode_enum(&e)), ctx.is_temporary(e.schema), |c| {
-        _ = c.enums.insert(e.oid, Arc::new(e))
+        c.enums.insert(e.oid, Arc::new(e))
     })
 }
 

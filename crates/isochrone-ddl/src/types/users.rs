@@ -16,14 +16,20 @@ use isochrone_types::{Error, SqlState, Type};
 
 use super::{change_attributes, descriptor};
 use crate::bulk::rewrite::Reader;
+use crate::dependents::links_to;
 use crate::drop::{depended_on, described};
 use crate::routine::before_drop_type;
 use crate::tables::column;
 use crate::{DdlContext, view};
 
-/// Every type that has parts, with them: tables are among these.
-fn holders(catalog: &CatalogSnapshot) -> impl Iterator<Item = (Type, &Arc<TableDescriptor>)> {
-    catalog.types.values().map(|t| (t.ty, &t.parts)).chain(catalog.tables().map(|t| (Type::row_of(t.oid), t)))
+/// The types whose parts may have a column of one of these types, with those parts. Tables are among them.
+fn holders<'a>(
+    catalog: &'a CatalogSnapshot,
+    types: &BTreeSet<Type>,
+) -> impl Iterator<Item = (Type, &'a Arc<TableDescriptor>)> + use<'a> {
+    let links = links_to(types);
+    let tables = catalog.tables_with(&links).map(|t| (Type::row_of(t.oid), t));
+    catalog.types.with(&links).map(|t| (t.ty, &t.parts)).chain(tables)
 }
 
 fn is_among(column: &ColumnDescriptor, types: &BTreeSet<Type>) -> bool {
@@ -36,7 +42,7 @@ pub(super) fn containing(ctx: &DdlContext<'_>, ty: Type) -> Result<BTreeSet<Type
     let (catalog, mut found, mut known) = (ctx.catalog(), BTreeSet::from([ty]), 0);
     while std::mem::replace(&mut known, found.len()) < found.len() {
         ctx.check_hold()?;
-        for (holder, parts) in holders(&catalog) {
+        for (holder, parts) in holders(&catalog, &found) {
             if parts.columns.iter().any(|c| is_among(c, &found)) {
                 found.insert(holder);
             }
@@ -49,7 +55,7 @@ pub(super) fn containing(ctx: &DdlContext<'_>, ty: Type) -> Result<BTreeSet<Type
 pub(crate) fn stored_in(ctx: &DdlContext<'_>, ty: Type) -> Result<Vec<(Arc<TableDescriptor>, usize)>, Error> {
     let (types, catalog) = (containing(ctx, ty)?, ctx.catalog());
     let columns = catalog
-        .tables()
+        .tables_with(&links_to(&types))
         .filter(|t| t.plain_view().is_none())
         .flat_map(|t| (0..t.columns.len()).map(move |at| (t, at)));
     Ok(columns.filter(|(t, at)| is_among(&t.columns[*at], &types)).map(|(t, at)| (t.clone(), at)).collect())
@@ -205,7 +211,7 @@ pub(crate) async fn before_drop_tables(
     cascade: bool,
 ) -> Result<(), Error> {
     let going = relations.iter().map(|oid| Type::row_of(*oid)).collect();
-    let used = holders(&ctx.catalog()).any(|(_, parts)| {
+    let used = holders(&ctx.catalog(), &going).any(|(_, parts)| {
         parts.columns.iter().any(|c| is_among(c, &going)) && !relations.contains(&parts.oid)
     });
     if used { remove(ctx, going, cascade).await } else { Ok(()) }
@@ -234,8 +240,8 @@ pub(crate) async fn remove(
     for &ty in &going {
         before_drop_type(ctx, &format!("type {}", names.type_name(ty).1), ty, cascade).await?;
         view::before_drop_type(ctx, ty.oid(), &names.type_name(ty).1, cascade).await?;
-        for (holder, parts) in
-            holders(&names.snapshot).filter(|(holder, parts)| !going.contains(holder) && parts.view.is_none())
+        for (holder, parts) in holders(&names.snapshot, &[ty].into())
+            .filter(|(holder, parts)| !going.contains(holder) && parts.view.is_none())
         {
             ctx.check_hold()?;
             let is_type = names.snapshot.types.contains_key(&holder.oid());

@@ -443,7 +443,9 @@ impl Binder<'_> {
             return Type::from_oid(oid).filter(|ty| types.contains_key(&oid) && ty.range_family().is_some());
         }
         if call.special
-            || !types.values().any(|t| t.name == *name && t.ty.subtype().is_some())
+            || !types
+                .with(&[isochrone_catalog::links::Link::name(name)])
+                .any(|t| t.name == *name && t.ty.subtype().is_some())
             || schema.is_none() && builtin::is_function_name(name)
             || (self.stored.is_some() || self.recorded_sources().is_some())
                 && super::lookup::is_built_in(&call.name)
