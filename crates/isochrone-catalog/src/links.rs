@@ -12,7 +12,7 @@ use std::sync::Arc;
 use isochrone_base::hash::fnv64;
 use isochrone_types::Type;
 
-use crate::bound::{BoundText, OWN_TABLE};
+use crate::bound::{Binding, BoundText, OWN_TABLE};
 use crate::descriptor::{SequenceDescriptor, TableDescriptor, ViewSource};
 use crate::routines::{BodyNames, Routine};
 use crate::shared_map::SharedMap;
@@ -106,6 +106,11 @@ impl<T: Linked> Indexed<T> {
         self.get(oid).is_some()
     }
 
+    /// The oids, in order.
+    pub fn keys(&self) -> impl Iterator<Item = &u32> {
+        self.by_oid.keys_from(0)
+    }
+
     /// All, by oid.
     pub fn values(&self) -> impl Iterator<Item = &Arc<T>> {
         self.by_oid.values()
@@ -168,7 +173,7 @@ fn of_text(stored: &str) -> Vec<Link> {
         Ok(Some(text)) => {
             let used = text.uses(OWN_TABLE).into_iter().filter(|used| used.oid != OWN_TABLE);
             let rows = text.bindings.values().filter_map(|binding| match binding {
-                crate::bound::Binding::Row(oid, _) => Some(*oid),
+                Binding::Row(oid, _) => Some(*oid),
                 _ => None,
             });
             used.map(|used| used.oid).chain(rows).map(Link::uses).collect()
@@ -191,6 +196,9 @@ impl Linked for TableDescriptor {
         all.extend(names.map(|name| Link::name(name)));
         all.extend(self.foreign_keys.iter().map(|key| Link::ForeignKey(key.parent)));
         all.extend(self.columns.iter().flat_map(|c| [c.ty, c.declared()]).map(Link::uses_type));
+        let keys = self.indexes.iter().flat_map(|i| i.keys.values()).flat_map(|key| &key.expression);
+        let parts = self.inheritance.key.iter().flat_map(|key| &key.parts).map(|part| part.ty);
+        all.extend(keys.map(|(_, ty)| *ty).chain(parts).map(Link::uses_type));
         all.extend(triggers.iter().map(|t| t.function).chain(self.topic_source()).map(Link::uses));
         all.extend(self.stored_texts().flat_map(of_text));
         let queries = policies.iter().flat_map(|p| &p.conditions).flatten().chain(&self.view);
@@ -230,5 +238,44 @@ impl Linked for Routine {
         all.extend((self.names == BodyNames::Restricted).then_some(Link::Unbound));
         all.extend(self.sources().iter().map(of_source));
         all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::Timestamp;
+
+    use super::*;
+    use crate::CatalogSnapshot;
+    use crate::descriptor::CheckDescriptor;
+
+    fn table(oid: u32, check: &str) -> TableDescriptor {
+        let check = CheckDescriptor { name: format!("c{oid}"), expr: check.into(), ..Default::default() };
+        TableDescriptor { oid, name: format!("t{oid}"), checks: vec![check], ..Default::default() }
+    }
+
+    #[test]
+    fn a_lookup_among_many_tables_finds_only_those_concerned() {
+        let mut before = CatalogSnapshot::default();
+        for oid in 20_000..22_000 {
+            before.put_table(table(oid, &format!("{{bound 0=o{}}} f()", oid + 10_000)), Timestamp::MIN);
+        }
+        let mut after = before.edit();
+        let array = Type::row_of(20_001).array_oid();
+        after.put_table(table(20_007, &format!("{{bound 0=o{array}}} f()")), Timestamp::MIN);
+        after.put_table(table(20_008, "f()"), Timestamp::MIN);
+        after.remove_table(20_009);
+        for (link, then, now) in [
+            (Link::uses(30_007), &[20_007][..], &[][..]),
+            (Link::uses(20_001), &[20_001], &[20_001, 20_007]),
+            (Link::Unbound, &[], &[20_008]),
+            (Link::name("c20007"), &[20_007], &[20_007]),
+            (Link::name("t20009"), &[20_009], &[]),
+        ] {
+            let found =
+                [&before, &after].map(|catalog| Vec::from_iter(catalog.tables_with(&[link]).map(|t| t.oid)));
+            assert_eq!(found, [then, now], "{link:?}");
+        }
+        assert!(before.relations_unlike(&after).eq([20_007, 20_008, 20_009]));
     }
 }

@@ -292,22 +292,32 @@ impl NodeServices for Services {
 
     fn shards<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<Vec<ShardInfo>, Error>> {
         Box::pin(async move {
-            let mut all = self.replicas_here(true).await?;
+            let mut all = self.replicas_here(false).await?;
             if !leave_no_gap(all.iter().flat_map(|r| &r.ranges)) {
                 let others = self.ask_all::<Vec<ReplicaStatus>>(Ask::Replicas { bytes: true }).await;
                 all.extend(others.into_iter().flat_map(|(_, r)| r));
             }
             let mut infos = Vec::new();
             for r in freshest(all).into_values() {
-                let ranges = r.ranges.iter().zip(&r.bytes).filter(|(own, _)| own.overlaps(&range));
-                infos.extend(ranges.map(|(range, &bytes)| ShardInfo {
+                if !r.ranges.overlaps(&range) {
+                    continue;
+                }
+                let here = self.local.shards().get(r.shard);
+                let whole = here.as_ref().map_or(r.bytes, |shard| shard.bytes_by_range(&r.ranges));
+                // Only the keys that are asked for count. Other nodes tell no parts of ranges, so those have 0.
+                let bytes = |own: &KeyRange, whole: u64| match own.intersect(&range) {
+                    part if part == *own => whole,
+                    part => here.as_ref().map_or(0, |shard| shard.estimated_bytes(&part.into())),
+                };
+                let ranges = r.ranges.iter().zip(whole).filter(|(own, _)| own.overlaps(&range));
+                infos.extend(ranges.map(|(range, whole)| ShardInfo {
                     shard: r.shard,
                     range: range.clone(),
                     leader: r.leader,
                     replicas: r.members.all(),
                     first_index: r.first_index,
                     last_index: r.last_index,
-                    bytes,
+                    bytes: bytes(range, whole),
                 }));
             }
             infos.sort_by(|a, b| a.range.start.cmp(&b.range.start));

@@ -1,7 +1,7 @@
 //! `pg_relation_size` and its kin: the bytes of keys and values, in whole pages.
 //!
-//! Tables share shards, so a relation is read, without locks or conflicts. Only a shard that lies inside it is not: that
-//! counts with what it says of itself. Failure: those of a scan.
+//! A small relation is read, without locks or conflicts. A larger one counts with the storage engine's estimate
+//! for its keys in each shard, wherever there is one. Failure: those of a scan.
 
 use std::sync::Arc;
 
@@ -88,28 +88,23 @@ fn ranges(function: &str, args: &[Datum], names: &Names) -> Result<Option<Vec<Ke
     }))
 }
 
-/// A larger range of a shard counts with its stored size, which includes old versions.
-const SCANNED_BYTES_MAX: u64 = 4 << 20;
+/// A larger part of a shard counts with its stored size, which is compressed and includes old versions.
+const SCANNED_BYTES_MAX: u64 = 256 << 10;
 
 async fn bytes(range: KeyRange, x: &mut Exec<'_>) -> Result<u64, Error> {
     let mut total = 0;
     // Most tables end within a page, and their shards are not asked.
     let Some(mut range) = page(&range, &mut total, x).await? else { return Ok(total) };
     let mut shards = x.store.shards(range.clone()).await.map_err(kv_error)?;
-    shards.retain(|s| {
-        s.range.start >= range.start
-            && !s.range.end.is_empty()
-            && s.range.end <= range.end
-            && s.bytes > SCANNED_BYTES_MAX
-    });
+    shards.retain(|shard| shard.bytes > SCANNED_BYTES_MAX);
     shards.sort_by(|a, b| a.range.start.cmp(&b.range.start));
     let mut unread = Vec::new();
     for shard in shards {
-        total += shard.bytes;
-        unread.push(KeyRange {
-            start: std::mem::replace(&mut range.start, shard.range.end),
-            end: shard.range.start,
-        });
+        let part = shard.range.intersect(&range);
+        if !part.is_empty() {
+            total += shard.bytes;
+            unread.push(KeyRange { start: std::mem::replace(&mut range.start, part.end), end: part.start });
+        }
     }
     unread.push(range);
     unread.retain(|range| !range.is_empty());

@@ -109,6 +109,11 @@ async fn an_untyped_literal_takes_the_domain_of_the_other_arguments() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lookup_by_a_key_of_a_system_table_misses_no_row() {
+    as_recorded("catalog_keys").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn catalogs_that_describe_the_server() {
     as_recorded("server_catalogs").await;
 }

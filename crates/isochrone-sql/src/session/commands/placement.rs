@@ -272,12 +272,12 @@ async fn shards_of(
     name: &Name,
 ) -> Result<Vec<Vec<Datum>>, Error> {
     let table = table_named(names, name)?;
-    let (snapshot, mut shards) = (&names.snapshot, Vec::new());
+    let snapshot = &names.snapshot;
     let ids = BTreeSet::from_iter(snapshot.leaves(table.oid).iter().map(|leaf| leaf.table_id));
-    for id in ids {
-        shards.extend(names.db.store().shards(keyspace::table_range(id)).await.map_err(kv_error)?);
-    }
-    shards.dedup_by(|a, b| a.range == b.range);
+    let ranges = isochrone_base::RangeSet::from_iter(ids.into_iter().map(keyspace::table_range));
+    // All keys are asked for, so that the bytes of other tables in these shards count too.
+    let mut shards = names.db.store().shards(KeyRange::all()).await.map_err(kv_error)?;
+    shards.retain(|shard| ranges.overlaps(&shard.range));
     let show = |key: &[u8]| isochrone_pg_catalog::keys::show(key, snapshot, eval);
     Ok(shards
         .iter()
