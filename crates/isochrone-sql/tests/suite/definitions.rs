@@ -40,7 +40,7 @@ async fn wrong_answers(layout: Layout, script: &str, level: &str) -> String {
         let (stored, cached) =
             (store::load(&mut *db.store().begin(Default::default())).await.unwrap(), db.catalog().current());
         assert!(stored.tables().eq(cached.tables()) && stored.comments() == cached.comments(), "{sql}");
-        assert!(stored.types == cached.types, "{sql}");
+        assert!(stored.types.values().eq(cached.types.values()), "{sql}");
         assert!(
             stored.sequences().eq(cached.sequences())
                 && stored.roles == cached.roles
