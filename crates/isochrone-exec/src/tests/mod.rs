@@ -176,6 +176,7 @@ impl Db {
             let mut column = ColumnDescriptor {
                 collation: None,
                 tuning: Default::default(),
+                is_relabeled: false,
                 domain: None,
                 id,
                 name: c.name.clone(),
@@ -218,6 +219,7 @@ impl Db {
             columns.push(ColumnDescriptor {
                 collation: None,
                 tuning: Default::default(),
+                is_relabeled: false,
                 domain: None,
                 id,
                 name: ROW_ID.into(),
