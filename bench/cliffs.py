@@ -17,14 +17,13 @@ import re
 import statistics
 import sys
 import time
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "compat/sql"))
 sys.path.append(str(HERE.parent))
-from measure import PostgresSession, Session, Statement
+from measure import PostgresSession, Session, Statement, sent_messages
 from servers import Answer, difference, postgres
 
 from harness.nodes import Cluster
@@ -71,12 +70,6 @@ class Side:
             if answer.state:
                 return costs[-1]
         return Cost(min(cost.seconds for cost in costs), min(cost.messages for cost in costs), answer)
-
-
-def sent_messages(port: int) -> int:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
-        page = answer.read().decode()
-    return sum(map(int, re.findall(r'(?m)^isochrone_net_frames_total\{.*"out"\} (\d+)', page)))
 
 
 def open_sides(nodes: Cluster, postgres_port: int, database: str, schema: str) -> tuple[Side, Side]:

@@ -19,6 +19,9 @@ DO $$ DECLARE a int[]; BEGIN FOR i IN 1..:n LOOP a[i] := i; END LOOP; END $$;
 DO $$ DECLARE a int[] := (SELECT numbers FROM long); BEGIN FOR i IN 2..:n LOOP a[i] := a[i] + a[i - 1] % 7; END LOOP; END $$;
 -- probe: array_of_rows
 DO $$ DECLARE a pair[]; BEGIN FOR i IN 1..:n LOOP a[cardinality(coalesce(a, '{}')) + 1] := (i, 'x')::pair; END LOOP; END $$;
+-- probe: statement_for_each_element
+DO $$ DECLARE a text[] := (SELECT words FROM long); n bigint; BEGIN
+  FOR i IN 1..cardinality(a) LOOP SELECT count(*) INTO n FROM generate_series(1, length(a[i])); END LOOP; END $$;
 -- probe: array_reads
 DO $$ DECLARE a int[] := (SELECT numbers FROM long); s bigint := 0; BEGIN
   FOR i IN 1..array_length(a, 1) LOOP s := s + a[i]; END LOOP; END $$;

@@ -420,6 +420,7 @@ impl Op {
                     let Some(b) = input.next(source, x).await? else { return Ok(None) };
                     for at in 0..b.len() {
                         x.pause(1).await?;
+                        row_locks::announce(plan, &b, at, x).await;
                         if let Some(row) = row_locks::lock_rows(plan, b.row(at), x).await? {
                             out.push_row(row);
                         }

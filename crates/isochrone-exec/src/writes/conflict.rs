@@ -97,7 +97,7 @@ pub(crate) async fn find_in(
     x: &mut Exec<'_>,
 ) -> Result<Option<Existing>, Error> {
     let keys = arbiter_keys(writer, index, row, x)?;
-    if let [only @ (1.., entry)] = &keys[..]
+    if let [only @ (_, entry)] = &keys[..]
         && lock != Lock::None
         && x.txn.postpones_lock(entry)
         && let Some(row) = Box::pin(many::owner_at_snapshot(writer, only, x)).await?

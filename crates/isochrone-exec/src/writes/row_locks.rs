@@ -13,7 +13,8 @@ use isochrone_base::row::ColumnSet;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_kv::{self as kv, Conflict, Found, Isolation, KvTxn, Lock, LockMode, Read};
+use isochrone_kv::{self as kv, BatchRead, Conflict, Found, Isolation, KvTxn, Lock, LockMode, Read};
+use isochrone_plan::batch::Batch;
 use isochrone_plan::node::{Exprs, Scan};
 use isochrone_plan::rel::Derivation;
 use isochrone_plan::scalar::eval::RowRef;
@@ -25,6 +26,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::Exec;
+use crate::constraints::claims::ANNOUNCED_KEYS_MAX;
 use crate::writes::moves::{self, Fate, Moment};
 
 /// A row under its lock.
@@ -264,6 +266,24 @@ fn assign(row: &mut [Datum], slots: &[Option<usize>], values: Vec<Datum>) {
         .zip(values)
         .filter_map(|(s, value)| Some(((*s)?, value)))
         .for_each(|(s, value)| row[s] = value);
+}
+
+/// Before a locking clause takes a row of a batch, all of which it is going to lock. If they lie in one table at another
+/// node, they are announced in parts.
+pub(crate) async fn announce(plan: &LockPlan, batch: &Batch, at: usize, x: &mut Exec<'_>) {
+    let [LockTarget { codec, members: None, slots, lock, wait: LockWait::Wait }] = &plan.targets[..] else {
+        return;
+    };
+    if !at.is_multiple_of(ANNOUNCED_KEYS_MAX) || at + 1 == batch.len() {
+        return;
+    }
+    let row = |r| Vec::from_iter(slots.iter().map(|s| s.map_or(Datum::Null, |s| batch.get(s, r).clone())));
+    let mut keys =
+        (at..batch.len()).take(ANNOUNCED_KEYS_MAX).map_while(|r| codec.key(&row(r)).ok()).peekable();
+    if keys.peek().is_some_and(|key| x.txn.is_remote(key)) {
+        let keys = Vec::from_iter(keys);
+        x.txn.announce(BatchRead::keys(keys, *lock)).await;
+    }
 }
 
 /// A locking clause: locks the rows that a row of the query is made of. `None`: one of them is gone or

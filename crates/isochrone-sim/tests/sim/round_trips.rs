@@ -77,7 +77,8 @@ fn a_changed_row_is_locked_and_read_in_one_round_trip() {
     assert_eq!(lock_of_a_changed_row(1), Ok(1));
 }
 
-const STATEMENTS_OF_MANY_ROWS: [&str; 7] = [
+const STATEMENTS_OF_MANY_ROWS: [&str; 8] = [
+    "SELECT count(*) FROM (SELECT FROM parent FOR UPDATE) p",
     "INSERT INTO parent SELECT 2 * g, NULL, 0 FROM generate_series(1, 2000) g ON CONFLICT (id) DO UPDATE SET n = 1",
     "INSERT INTO parent SELECT -g, md5((2 * g)::text) FROM generate_series(1, 2000) g ON CONFLICT (name) DO UPDATE SET n = 1",
     "INSERT INTO parent SELECT -g, md5((2 * g)::text) FROM generate_series(1, 2000) g ON CONFLICT DO NOTHING",
@@ -100,6 +101,7 @@ fn a_statement_of_many_rows_takes_few_round_trips() {
 fn triggers_and_loops_take_few_round_trips_above_read_committed() {
     let statements = [
         "INSERT INTO booking SELECT * FROM child",
+        "DO $$ BEGIN FOR i IN 1..2000 LOOP PERFORM FROM parent WHERE id = i FOR UPDATE; END LOOP; END $$",
         "DO $$ BEGIN FOR i IN 1..2000 LOOP INSERT INTO child VALUES (-i, i * 7919 % 2000 + 1); END LOOP; END $$",
         "DO $$ DECLARE c record; BEGIN FOR c IN TABLE child LOOP PERFORM name FROM parent WHERE id = c.parent; END LOOP; END $$",
     ];

@@ -133,8 +133,10 @@ impl Detached<'_> {
             cancel: settings.interrupt.flag(),
             activity: &activity,
         };
-        let (mut cursor, wanted) =
-            (Cursor::new(planned.plan.clone(), parameters, settings.memory.account()), answer.wanted as u64);
+        let (mut cursor, wanted) = (
+            Cursor::with_variables(planned.plan.clone(), parameters, settings.memory.account()),
+            answer.wanted as u64,
+        );
         answer.count = cursor.run_to_sink(&mut context, answer, wanted).await?.rows;
         Ok(())
     }

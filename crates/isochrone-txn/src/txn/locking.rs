@@ -193,9 +193,15 @@ impl Txn {
     async fn lock_if_absent(&mut self, key: &[u8], mode: LockMode) -> Result<Row, Error> {
         let request = self.lock_request(key, mode, Some(LockIf::Absent));
         if !self.locks.is_announced(key)
-            && self.read_before_lock(request).await.is_some_and(|seen| seen.is_none())
+            && let Some(seen) = self.read_before_lock(request).await
         {
-            return self.postpone(request).await.map(|()| self.row_of_snapshot(None));
+            if seen.is_none() {
+                return self.postpone(request).await.map(|()| self.row_of_snapshot(None));
+            }
+            // The caller records the read, so COMMIT fails if the row has been deleted (LA4).
+            if self.cx.is_serializable() {
+                return Ok(self.row_of_snapshot(seen));
+            }
         }
         match self.lock_newest(Request { wait_max: Duration::ZERO, ..request }).await {
             Err(Error::LockTimeout(_)) => {}

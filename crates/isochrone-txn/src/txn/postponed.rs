@@ -53,12 +53,10 @@ impl Txn {
             && isochrone_kv::KvTxn::is_remote(self, key)
     }
 
-    /// A locking clause asks for the lock itself, and NOWAIT for its answer.
+    /// NOWAIT and SKIP LOCKED ask for the lock's answer.
     #[inline]
     pub(super) fn may_postpone(&self, Request { key, mode, wait_max, .. }: Request<'_>) -> bool {
-        self.is_postponing(key)
-            && matches!(mode, LockMode::KeyShare | LockMode::Write | LockMode::Delete)
-            && !wait_max.is_zero()
+        self.is_postponing(key) && mode != LockMode::Probe && !wait_max.is_zero()
     }
 
     /// The row at the snapshot, if the lock may be postponed and no request for this row alone is needed.

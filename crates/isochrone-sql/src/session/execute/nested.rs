@@ -347,7 +347,7 @@ impl Session {
         answer: &mut Answer,
     ) -> Result<(), Error> {
         self.admit(planned, false).await?;
-        let mut cursor = Cursor::new(planned.plan.clone(), params, self.ctx.activity.account());
+        let mut cursor = Cursor::with_variables(planned.plan.clone(), params, self.ctx.activity.account());
         let rows_max = if planned.writes.is_some() { 0 } else { answer.wanted as u64 };
         answer.count = self.run_lent(&mut cursor, answer, rows_max).await?.rows;
         Ok(())
