@@ -453,6 +453,7 @@ mod tests {
             version: 7,
             columns: vec![
                 ColumnDescriptor {
+                    is_relabeled: false,
                     domain: None,
                     id: 1,
                     name: "id".into(),
@@ -467,6 +468,7 @@ mod tests {
                     comment: None,
                 },
                 ColumnDescriptor {
+                    is_relabeled: false,
                     domain: None,
                     id: 4,
                     name: "note".into(),

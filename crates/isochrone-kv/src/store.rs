@@ -91,7 +91,8 @@ pub trait KvStore: Send + Sync {
     fn add_counter<'a>(&'a self, key: Key, n: u64) -> BoxFuture<'a, Result<u64, Error>>;
     /// Cuts shards so that each key starts one. Harmless where one starts already.
     fn split_at<'a>(&'a self, keys: Vec<Key>) -> BoxFuture<'a, Result<(), Error>>;
-    /// The shards that overlap a range, in key order.
+    /// The shards that overlap a range, in key order. Their bytes are those within the range, or 0 for a part of a
+    /// shard at another node.
     fn shards<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<Vec<ShardInfo>, Error>>;
     /// The records of this node's log, at most `max` (the newest), in log order.
     fn wal<'a>(&'a self, max: usize) -> BoxFuture<'a, Result<Vec<WalRow>, Error>>;

@@ -234,7 +234,7 @@ impl RowStore {
 #[cfg(test)]
 mod tests {
     use isochrone_base::memory::Budget;
-    use isochrone_env::MemDisk;
+    use isochrone_env::fake::MemDisk;
 
     use super::*;
     use crate::containers::record;
