@@ -131,6 +131,12 @@ pub(super) fn mode_of(cx: &Context, lock: Lock) -> Option<LockMode> {
     Some(older::lock_mode(cx, if is_mistaken { LockMode::Write } else { lock.mode()? }))
 }
 
+/// From so many locks on, batches are held by a span (LA3).
+fn escalation_locks(cx: &Context) -> usize {
+    let config = &cx.coordinator.config;
+    config.staging.escalate_locks.min(config.memory.share() / 4 / LOCK_BYTES)
+}
+
 impl Locks {
     /// Was none asked for?
     pub fn is_empty(&self) -> bool {
@@ -199,8 +205,7 @@ impl Locks {
 
     /// LA3.
     fn are_many(&self, cx: &Context) -> bool {
-        let config = &cx.coordinator.config;
-        self.keys.len() >= config.staging.escalate_locks.min(config.memory.share() / 4 / LOCK_BYTES)
+        self.keys.len() >= escalation_locks(cx)
     }
 
     /// Would it take a span to lock this key in a batch?
@@ -282,6 +287,9 @@ impl Locks {
         let fits = |(key, mode): &(Key, _)| {
             *mode == LockMode::KeyShare || self.granted(key) != Some(LockMode::KeyShare)
         };
+        // A span would not tell which rows are held FOR SHARE, whose reads COMMIT validates.
+        let may_escalate = self.keys.len() + ANNOUNCED_KEYS_MAX >= escalation_locks(cx);
+        let keys = keys.take_while(|(_, mode)| !may_escalate || *mode != LockMode::Share);
         let keys = keys.take(ANNOUNCED_KEYS_MAX).take_while(fits).collect();
         self.announced = Announced { keys, ..Announced::default() };
     }
