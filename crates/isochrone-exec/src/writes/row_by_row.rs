@@ -24,6 +24,9 @@ use crate::writes::dml::{self, Returned};
 use crate::writes::row_locks::leave_unwritten;
 use crate::writes::targets::{self, already_modified};
 
+/// A round takes at most one part in so many of the statement's memory.
+const ROUND_PART: usize = 8;
+
 type Checks = [(CheckKind, Exprs)];
 
 impl Change<'_> {
@@ -105,12 +108,13 @@ pub(crate) async fn next_round(
 ) -> Result<(), Error> {
     x.state.release(batches.drain(..).map(|batch| batch.memory_bytes()).sum());
     cascade::check_early(x).await?;
-    let mut bytes = 0;
+    // The rest of the share is for the writes, and for the triggers that they queue.
+    let (mut bytes, bytes_max) = (0, dml::ROUND_BYTES.min(x.state.memory.budget().share() / ROUND_PART));
     while let Some(input) = op
         && if x.plan.calls_volatile {
             batches.is_empty()
         } else {
-            bytes < dml::ROUND_BYTES || !x.plan.subs.is_empty()
+            bytes < bytes_max || !x.plan.subs.is_empty()
         }
     {
         match input.next(source, x).await? {

@@ -28,7 +28,7 @@ const TOO_LARGE: &[&str] = &[
     "select 1 where 1000000 in (select g from generate_series(1, 900000) g)",
     "select array(select g from generate_series(1, 900000) g) is null",
     "insert into t select g from generate_series(1, 900000) g returning id, id",
-    "declare c cursor with hold for select g from generate_series(1, 900000) g",
+    "declare c cursor with hold for select g, md5(g::text) from generate_series(1, 900000) g",
     "select * from (values (1, repeat('x', 9000000)), (2, repeat('y', 9000000)), (3, repeat('z', 9000000))) v order by 1",
     "select repeat('x', 50000000)",
     "select lpad('x', 60000000)",

@@ -24,8 +24,8 @@ fn has_copied_rows(node: &Frontend) -> bool {
     sessions.iter().any(|session| session.index.as_ref().is_some_and(|copy| copy.rows.load(Relaxed) > 0))
 }
 
-/// Runs the writes in the middle of the copy. Gives the answer of ALTER, and a client.
-async fn alter_beside(actions: &str, writes: &[&str]) -> (String, Client) {
+/// Runs the writes in the middle of the copy. Gives the answer of ALTER, a client, and the nodes.
+async fn alter_beside(actions: &str, writes: &[&str]) -> (String, Client, Vec<Arc<Frontend>>) {
     let (nodes, [mut ddl, mut writer, _]) = cluster(SETUP).await;
     let statement = format!("alter table t {actions} concurrently");
     let mut answer = String::new();
@@ -37,7 +37,7 @@ async fn alter_beside(actions: &str, writes: &[&str]) -> (String, Client) {
         }
         altering.await;
     }
-    (answer, writer)
+    (answer, writer, nodes)
 }
 
 #[tokio::test(start_paused = true)]
@@ -69,7 +69,7 @@ async fn writes_during_the_copy_reach_the_new_table() {
         "alter u type numeric using u * 1.5, alter v type bigint",
         "drop constraint $_pkey, add primary key (v, u)",
     ] {
-        let (answer, mut client) = alter_beside(&actions.replace('$', "t"), &writes).await;
+        let (answer, mut client, _nodes) = alter_beside(&actions.replace('$', "t"), &writes).await;
         assert_eq!(answer, "ALTER TABLE\n", "{actions}");
         client.ok(&format!("alter table twin {}", actions.replace('$', "twin"))).await;
         assert_eq!(client.rows(DIFFERENCES).await, ["0", "0"], "{actions}");
@@ -87,7 +87,7 @@ async fn a_write_that_does_not_fit_fails_the_statement_and_not_its_writer() {
         ("alter v type bigint using 10 - v", "update $ set v = 11 where id = 1", "23514"),
         (new_key, "update $ set u = null where id = 1", "23502"),
     ] {
-        let (answer, mut client) = alter_beside(actions, &[write]).await;
+        let (answer, mut client, _nodes) = alter_beside(actions, &[write]).await;
         assert!(answer.contains(&format!("ERROR {error}")), "{actions}: {answer}");
         assert_eq!(client.rows(DIFFERENCES).await, ["0", "0"], "{actions}");
     }
@@ -96,7 +96,7 @@ async fn a_write_that_does_not_fit_fails_the_statement_and_not_its_writer() {
 #[tokio::test(start_paused = true)]
 async fn other_ddl_makes_the_copy_begin_again() {
     for change in ["truncate $", "alter table $ add w int default 5", "create index on $ (note)"] {
-        let (answer, mut client) =
+        let (answer, mut client, _nodes) =
             alter_beside("alter u type bigint using u * 2", &[change, "insert into $ values (0, -1)"]).await;
         assert_eq!(answer, "ALTER TABLE\n", "{change}");
         client.ok("alter table twin alter u type bigint using u * 2").await;
