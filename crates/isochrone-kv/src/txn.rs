@@ -159,6 +159,8 @@ pub trait KvTxn: Send {
     fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>>;
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
+    /// The same for a caller that does not depend on the wait, so that the request may be postponed.
+    fn lock_soon<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
     /// Takes the exclusive lock of a key that no other transaction uses. In the same step it lists the keys
     /// in a range around it that others hold so. Of two such calls, only the later one sees the other. Like
     /// all locks this proves nothing: the list may be incomplete.

@@ -273,7 +273,8 @@ impl KvStore for Store {
         })
     }
 
-    fn split_at<'a>(&'a self, keys: Vec<Key>) -> BoxFuture<'a, Result<(), Error>> {
+    fn split_at<'a>(&'a self, mut keys: Vec<Key>) -> BoxFuture<'a, Result<(), Error>> {
+        keys.retain(|key| isochrone_base::keyspace::temporary_table_of(key).is_none()); // TR2
         self.services.split_at(keys)
     }
 

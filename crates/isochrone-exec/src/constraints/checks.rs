@@ -225,7 +225,7 @@ impl<'a> Checker<'a> {
         let isolation = self.txn.isolation();
         if isolation == Isolation::Serializable {
             if let Some(row) = row {
-                self.txn.queue_for(&row, Lock::KeyShare).await.map_err(kv_error)?;
+                self.txn.lock_soon(&row, Lock::KeyShare).await.map_err(kv_error)?;
             }
             // The client may hear that it is absent: that is an ordinary read.
             let is_there = self.txn.peek(key).await.map_err(kv_error)?.is_some()

@@ -260,7 +260,7 @@ async fn move_row(
 ) -> Result<(), Error> {
     x.txn.put(from.to_vec(), None).map_err(kv_error)?;
     let _wait = x.activity.waits_for(Wait::Row);
-    x.txn.queue_for(from, Lock::Delete).await.map_err(kv_error)?;
+    x.txn.lock_soon(from, Lock::Delete).await.map_err(kv_error)?;
     claims::take_key(writer, to, new, x).await?;
     moves::note_move(&mut *x.txn, &**x.store, from, to)
 }

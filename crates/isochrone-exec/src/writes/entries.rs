@@ -102,7 +102,7 @@ async fn lock_freed_key(
     }
     let _wait = x.activity.waits_for(Wait::Row);
     if is_plain && new.is_some() {
-        x.txn.queue_for(&writer.rows.key(old)?, Lock::Delete).await.map_err(kv_error)?;
+        x.txn.lock_soon(&writer.rows.key(old)?, Lock::Delete).await.map_err(kv_error)?;
     }
     if unique && (!is_plain || codec.index().state != IndexState::Public) && !x.txn.holds_lock(&freed) {
         x.txn.queue_for(&freed, Lock::Delete).await.map_err(kv_error)?;

@@ -110,6 +110,20 @@ pub fn postponed_locks(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
+/// A loop that postpones its locks still queues for the holder of an excluded value, and so meets its `lock_timeout`.
+pub fn loop_behind_a_reservation(seed: u64) -> Result<(), String> {
+    let mut sessions = Sessions::open(seed)?;
+    let client =
+        sessions.run(1, None, &["CREATE TABLE slot (at int4range, EXCLUDE USING gist (at WITH &&))"])?;
+    let _holder = sessions.run(1, Some(client), &["BEGIN", "INSERT INTO slot VALUES ('[1,3)')"])?;
+    let looping = ADD_TO_ALL.replace("END LOOP;", "END LOOP; INSERT INTO slot VALUES ('[2,4)');");
+    let waiter = sessions.begin(0, None, &["SET lock_timeout = 200", "BEGIN", &looping]);
+    match sessions.finish(waiter)?.1 {
+        Err(e) if e.sqlstate.code() == "55P03" => Ok(()),
+        other => Err(format!("LA4: the loop ends with {other:?}")),
+    }
+}
+
 /// An upsert of old and new rows in turn waits for one of the first. It must hold no key behind that.
 pub fn upsert_behind_a_holder(seed: u64) -> Result<(), String> {
     let mut sessions = Sessions::open(seed)?;

@@ -110,3 +110,8 @@ fn triggers_and_loops_take_few_round_trips_above_read_committed() {
         assert!(trips.iter().all(|trips| *trips < row_by_row::ROWS / 10), "{level}: {trips:?}");
     }
 }
+
+#[test]
+fn a_loop_does_not_postpone_the_wait_for_an_excluded_value() {
+    row_by_row::loop_behind_a_reservation(1).unwrap();
+}

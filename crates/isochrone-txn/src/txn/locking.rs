@@ -77,7 +77,7 @@ impl Txn {
             if self.locks.may_need(key, mode)
                 && (request.wait_max.is_zero() || !self.lock_announced(request).await)
             {
-                self.lock_unread(request).await?;
+                self.lock_unread(request, true).await?;
             }
             return self.complete(key, own.as_mut()).await.map(|()| own.into());
         }
@@ -245,7 +245,7 @@ impl Txn {
                 self.complete(key, Some(&mut value)).await?;
                 return Ok(Claim::Taken { value, after_snapshot: false });
             }
-            Some(None) => return self.lock(key, mode).await.map(|()| Claim::Free),
+            Some(None) => return self.lock(key, mode, true).await.map(|()| Claim::Free),
             None if held == Some(mode) && self.reads.is_claimed(key) => return Ok(Claim::Free),
             None => {}
         }
@@ -280,13 +280,17 @@ impl Txn {
     }
 
     /// Locks a row without reading it.
-    pub(super) async fn lock(&mut self, key: &[u8], mode: LockMode) -> Result<(), Error> {
+    pub(super) async fn lock(&mut self, key: &[u8], mode: LockMode, may_postpone: bool) -> Result<(), Error> {
         let request = self.lock_request(key, mode, None);
-        if self.lock_announced(request).await { Ok(()) } else { self.lock_unread(request).await }
+        if self.lock_announced(request).await {
+            Ok(())
+        } else {
+            self.lock_unread(request, may_postpone).await
+        }
     }
 
-    async fn lock_unread(&mut self, request: Request<'_>) -> Result<(), Error> {
-        if self.may_postpone(request) {
+    async fn lock_unread(&mut self, request: Request<'_>, may_postpone: bool) -> Result<(), Error> {
+        if may_postpone && self.may_postpone(request) {
             return self.postpone(request).await;
         }
         match self.request_lock(self.at_snapshot(), Request { reads: None, ..request }).await? {

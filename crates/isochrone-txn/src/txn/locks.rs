@@ -143,6 +143,11 @@ impl Locks {
         self.keys.is_empty()
     }
 
+    /// Whether it has reached [`LOCKS_MAX`].
+    pub fn is_full(&self) -> bool {
+        self.keys.len() >= LOCKS_MAX
+    }
+
     /// Was this one asked for?
     pub fn contains(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
@@ -231,7 +236,7 @@ impl Locks {
         if mode.is_implied_by(held) {
             return Ok(Granted::Already);
         }
-        if self.keys.len() >= LOCKS_MAX {
+        if self.is_full() {
             return Err(Error::TooLarge(format!("transaction locks more than {LOCKS_MAX} rows")));
         }
         self.keys.insert(key, held); // X3

@@ -49,6 +49,7 @@ impl Txn {
         self.postponed.requests > Some(self.cx.coordinator.config.staging.scattered_after())
             && self.cx.above_read_committed()
             && self.locks.contended.is_none()
+            && !self.locks.is_full()
             && self.cx.has(version::CONCURRENCY)
             && isochrone_kv::KvTxn::is_remote(self, key)
     }
@@ -64,21 +65,22 @@ impl Txn {
         if self.may_postpone(request) { Box::pin(self.read_ahead(request.key)).await } else { None }
     }
 
-    /// LA4. A transaction with very many locks takes no more of these, as for its claims (X10).
+    /// LA4.
     pub(super) async fn postpone(&mut self, Request { key, mode, .. }: Request<'_>) -> Result<(), Error> {
         if self.postponed.keys.len() >= KEYS_MAX {
             Box::pin(self.request_postponed()).await?;
         }
-        if !self.locks.would_escalate(&self.cx, key) && self.locks.assume(key, mode) {
+        if self.locks.assume(key, mode) {
             self.postponed.keys.push(key.to_vec());
         }
         Ok(())
     }
 
-    /// Requests each in the mode that the transaction has in it now.
+    /// Requests each in the mode that the transaction has in it now. After an error, all are still to be requested.
     pub(super) async fn request_postponed(&mut self) -> Result<(), Error> {
-        let mut keys = std::mem::take(&mut self.postponed.keys);
+        let keys = &mut self.postponed.keys;
         if bank::has("postponed-locks-are-not-taken") {
+            keys.clear();
             return Ok(());
         }
         keys.sort_unstable_by(|a, b| (self.locks.granted(a), a).cmp(&(self.locks.granted(b), b)));
@@ -105,6 +107,7 @@ impl Txn {
                 rest = &rest[granted.len().min(rest.len())..];
             }
         }
+        keys.clear();
         let Some(first) = changed.first() else { return Ok(()) };
         // COMMIT would fail too, only later.
         self.locks.contended = Some(first.range.start.clone());

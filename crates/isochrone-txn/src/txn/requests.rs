@@ -64,6 +64,23 @@ impl Txn {
         })
     }
 
+    fn lock_without_read<'a>(
+        &'a mut self,
+        key: &'a [u8],
+        lock: Lock,
+        may_postpone: bool,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.start_on_key(lock != Lock::None).await?;
+            let mode = mode_of(&self.cx, lock).filter(|_| temporary_table_of(key).is_none());
+            let Some(mode) = mode else { return Ok(()) };
+            if self.writes.get(key)?.is_some() && !self.locks.may_need(key, mode) {
+                return Ok(());
+            }
+            self.lock(key, mode, may_postpone).await.map_err(|e| self.fail(e))
+        })
+    }
+
     /// See [`Write::Entry`].
     fn note_entry(&mut self, key: &[u8]) {
         // Whoever wrote the entry last held the row's lock, and has committed below the clock.
@@ -280,15 +297,11 @@ impl KvTxn for Txn {
     }
 
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            self.start_on_key(lock != Lock::None).await?;
-            let mode = mode_of(&self.cx, lock).filter(|_| temporary_table_of(key).is_none());
-            let Some(mode) = mode else { return Ok(()) };
-            if self.writes.get(key)?.is_some() && !self.locks.may_need(key, mode) {
-                return Ok(());
-            }
-            self.lock(key, mode).await.map_err(|e| self.fail(e))
-        })
+        self.lock_without_read(key, lock, false)
+    }
+
+    fn lock_soon<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
+        self.lock_without_read(key, lock, true)
     }
 
     fn lock_and_list<'a>(

@@ -99,8 +99,8 @@ impl Transaction {
         if freshness == Freshness::Strong || !may || (is_explicit && self.modes.deferrable) {
             return Ok(());
         }
-        if settings.require_historical_reads(&self.catalog()).is_err() {
-            // A read of the present meets every bound on staleness.
+        if self.temporary().is_some() || settings.require_historical_reads(&self.catalog()).is_err() {
+            // A read of the present meets every bound on staleness. Temporary tables have no history.
             return Ok(());
         }
         let since = match freshness {
