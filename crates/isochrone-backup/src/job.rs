@@ -243,7 +243,7 @@ impl Job {
             Kind::Verify => ("verify", format!("backups in {}", self.location)),
         };
         let Job { id, started, error, .. } = self;
-        JobStatus { id, kind, description, is_private: true, state, fraction, started, error }
+        JobStatus { id, kind, description, is_private: true, role: None, state, fraction, started, error }
     }
 
     /// Ends a job, unless it has ended.

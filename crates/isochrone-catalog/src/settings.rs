@@ -184,6 +184,19 @@ impl Settings {
         known.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
+    /// The names and values that give a new session these settings, except for who the session is.
+    pub fn portable(&self) -> Vec<(String, String)> {
+        let is_portable = |name: &str| match find(name) {
+            Some(s) => s.require_changeable(false).is_ok() && !users::is_identity(name),
+            None => name.contains('.') && !name.starts_with("SET "),
+        };
+        // A custom setting that nothing sets any more keeps its initial value.
+        let mut all = self.initial.clone();
+        all.retain(|name, _| find(name).is_none());
+        all.extend(Values::clone(&self.current));
+        all.into_iter().filter(|(name, _)| is_portable(name)).collect()
+    }
+
     /// SET and SET LOCAL; `None` is TO DEFAULT.
     pub fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<(), Error> {
         find(name).map_or(Ok(()), |s| s.require_changeable(false))?;

@@ -57,6 +57,8 @@ pub struct JobStatus {
     pub description: String,
     /// Whether only superusers may see the description.
     pub is_private: bool,
+    /// A role whose members see the description and the error as superusers do.
+    pub role: Option<u32>,
     /// Its state, such as `running`.
     pub state: &'static str,
     /// The part that is done, from 0 to 1.

@@ -47,6 +47,8 @@ pub enum Space {
     TopicError = b't',
     /// Subscriptions.
     Subscription = b'u',
+    /// Online rewrites of tables.
+    Rewrite = b'w',
 }
 
 impl Space {

@@ -158,7 +158,10 @@ pub(crate) async fn pg_subscription_rel(s: &Source<'_>) -> Rows {
 /// Rows of `isochrone.jobs`.
 pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
     let row = |job: JobStatus| {
-        let description = if job.is_private { secret(s, job.description) } else { job.description };
+        let is_own =
+            job.role.is_some_and(|role| s.names.snapshot.roles.has_privileges_of(s.names.role, role));
+        let private = |text: String| if is_own { text } else { secret(s, text) };
+        let description = if job.is_private { private(job.description) } else { job.description };
         vec![
             job.id.to_string().datum(),
             job.kind.datum(),
@@ -166,7 +169,7 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
             job.state.datum(),
             Datum::Float8(job.fraction),
             Datum::Timestamptz(time_of(job.started)),
-            Some(secret(s, job.error)).filter(|e| !e.is_empty()).datum(),
+            Some(private(job.error)).filter(|e| !e.is_empty()).datum(),
         ]
     };
     Ok(s.db.jobs().list().await?.into_iter().map(row).collect())

@@ -161,6 +161,7 @@ impl JobKind for ChangeTopics {
                     kind: "change topic",
                     description: table.name.clone(),
                     is_private: false,
+                    role: None,
                     state: "running",
                     fraction: 1.0,
                     started: Timestamp::from_micros(

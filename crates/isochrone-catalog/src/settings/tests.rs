@@ -67,3 +67,15 @@ fn some_settings_change_only_at_login() {
     assert_eq!(s.set("post_auth_delay", None, false).unwrap_err().sqlstate.code(), "55P02");
     assert_eq!(s.set_initial("fsync", "off").unwrap_err().sqlstate.code(), "55P02");
 }
+
+#[test]
+fn portable_settings_have_custom_ones_and_no_identity() {
+    let mut s = Settings::default();
+    s.log_in("alice", 7);
+    s.set_fixed("ssl", "on");
+    for (name, value) in [("app.rate", "2"), ("hnsw.ef_search", "9"), ("role", "bob")] {
+        s.set(name, Some(value), false).unwrap();
+    }
+    let wanted = [("app.rate", "2"), ("hnsw.ef_search", "9")].map(|(n, v)| (n.to_owned(), v.to_owned()));
+    assert_eq!(s.portable(), wanted);
+}

@@ -264,6 +264,7 @@ fn status(s: Subscription) -> JobStatus {
         kind: "subscription",
         description: s.name,
         is_private: false,
+        role: None,
         state: if s.enabled { "running" } else { "paused" },
         fraction: 1.0 - uncopied as f64 / s.tables.len().max(1) as f64,
         started: s.created,
