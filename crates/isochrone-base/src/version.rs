@@ -127,6 +127,8 @@ pub const JSONB_DIRECTORIES: u32 = 4;
 pub const INCLUDED_COLUMNS: u32 = 4;
 /// A column's rows may hold values of an earlier type that has the same representation.
 pub const RELABELED_COLUMNS: u32 = 4;
+/// A table that drops its primary key keeps the keys of its rows as their ids.
+pub const OPAQUE_ROW_IDS: u32 = 4;
 /// A job rewrites a table beside its writers.
 pub const ONLINE_REWRITES: u32 = 4;
 

@@ -1,8 +1,8 @@
 //! What the catalog knows of a table: plain data, stored in the catalog, cached by sessions, read by the planner.
 //!
 //! Keys of a row: `index_prefix(table id, 0)` and the primary key columns in key encoding (or the hidden row id, an
-//! int8 column named [`ROW_ID`]). Value: the row encoding of every column that is not in the primary key, and of key
-//! columns whose key encoding loses something (numeric scale, blank padding).
+//! int8 column named [`ROW_ID`], but see [`crate::former_key`]). Value: the row encoding of every column that is not
+//! in the primary key, and of key columns whose key encoding loses something (numeric scale, blank padding).
 //! Keys of an index entry: `index_prefix(table id, index id)`, the index columns, then, unless the index is unique
 //! and no column is NULL, the primary key columns. Value: the primary key columns in key encoding.
 
@@ -183,6 +183,8 @@ pub struct IndexDescriptor {
     pub deferred: bool,
     /// A deferrable PRIMARY KEY. Rows cannot be stored by it, so the table has row ids.
     pub primary: bool,
+    /// If row ids are opaque: the dropped primary key that has given the oldest ([`crate::former_key`]).
+    pub former_key: Vec<crate::former_key::Part>,
     /// Storage parameters, which are only kept and shown.
     pub parameters: Vec<(String, String)>,
     /// CLUSTER ON, which is only kept and shown.
@@ -223,6 +225,12 @@ impl IndexDescriptor {
     /// Is it the PRIMARY KEY, as users see it?
     pub fn is_primary(&self) -> bool {
         self.constraint && self.id == 0 || self.primary
+    }
+
+    /// Is its key an opaque row id ([`crate::former_key`])?
+    #[inline]
+    pub fn is_opaque(&self) -> bool {
+        !self.former_key.is_empty()
     }
 
     /// Is it the index of an exclusion constraint?

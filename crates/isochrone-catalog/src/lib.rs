@@ -19,6 +19,7 @@ pub mod collations;
 pub mod descriptor;
 pub mod etcd;
 pub mod extensions;
+pub mod former_key;
 pub mod grants;
 pub mod hierarchy;
 pub mod host;

@@ -25,6 +25,7 @@ use isochrone_types::text::to_text;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type, upgrade};
 
 use crate::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use crate::former_key;
 use crate::relation::CatalogView;
 
 /// A row of up to so many bytes is encoded without growing its buffer, and then copied to one of its size.
@@ -105,6 +106,7 @@ pub struct RowCodec {
     table: Arc<TableDescriptor>,
     prefix: Key,
     key: Vec<KeyColumn>,
+    former_key: former_key::Decoder,
     /// Columns in the value: id and position, by id.
     stored: Vec<(u32, usize)>,
     /// What absent columns read as.
@@ -126,6 +128,7 @@ impl RowCodec {
         Ok(RowCodec {
             prefix: index_prefix(table.table_id, 0),
             key,
+            former_key: former_key::Decoder::new(table, |id| table.position(id)),
             stored,
             absent: table.columns.iter().map(|c| c.missing.clone().unwrap_or_default()).collect(),
             relabels: table
@@ -218,6 +221,7 @@ impl RowCodec {
         let mut rest = key.strip_prefix(self.prefix.as_slice()).ok_or_else(|| {
             Error::corrupted(format!("a key does not belong to table \"{}\"", self.table.name))
         })?;
+        self.former_key.complete(rest, value, &mut row)?;
         for (n, (at, ty, descending)) in self.key.iter().enumerate() {
             row[*at] = decode_key(&self.table.primary.stored_type(n, *ty), *descending, &mut rest)?;
         }

@@ -222,7 +222,7 @@ async fn drop_index(ctx: &mut DdlContext<'_>, oid: u32, id: u32, cascade: bool) 
         let what = format!("index {}", index.name);
         foreign_key::drop_referring(ctx, oid, &what, cascade, |_, key| key.parent_index == index.id).await?;
         match index.id {
-            0 => crate::tables::alter::drop_primary_key(ctx, oid).await?,
+            0 => crate::tables::primary_key::remove(ctx, oid).await?,
             id => remove_index(ctx, &ctx.table(oid)?, id)?,
         }
     }

@@ -6,7 +6,7 @@ use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::store;
+use isochrone_catalog::{former_key, store};
 use isochrone_plan::bind::types::data_type;
 use isochrone_plan::definition::{Site, stored_form};
 use isochrone_syntax::ast::{NewRelation, Persistence, SequenceOption};
@@ -305,12 +305,32 @@ pub(crate) fn nextval_of(
     table: &TableDescriptor,
     sequence: u32,
 ) -> Result<String, Error> {
-    const CALL: &str = "nextval(";
+    default_around(ctx, table, sequence, ["nextval(", ")"], Type::Int8)
+}
+
+/// The default of an opaque row id, which gives [`former_key::numbered`].
+pub(crate) fn next_opaque_id_of(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    sequence: u32,
+) -> Result<String, Error> {
+    let after = format!(") | {})", former_key::NUMBERED);
+    default_around(ctx, table, sequence, ["int8send(nextval(", after.as_str()], Type::Bytea)
+}
+
+/// A default that names a sequence between two texts.
+fn default_around(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    sequence: u32,
+    [before, after]: [&str; 2],
+    ty: Type,
+) -> Result<String, Error> {
     let text = BoundText {
-        sql: format!("{CALL}'{sequence}'::regclass)"),
-        bindings: [(CALL.len() as u32, Binding::Constant(Type::Regclass, Datum::Oid(sequence)))].into(),
+        sql: format!("{before}'{sequence}'::regclass{after}"),
+        bindings: [(before.len() as u32, Binding::Constant(Type::Regclass, Datum::Oid(sequence)))].into(),
         sources: Vec::new(),
     };
     let home = TableDescriptor { schema: table.schema.clone(), ..TableDescriptor::default() }.into();
-    Ok(stored_form(text, Site::Default(&home, Type::Int8), &ctx.names())?.0)
+    Ok(stored_form(text, Site::Default(&home, ty), &ctx.names())?.0)
 }

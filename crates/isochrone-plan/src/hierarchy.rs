@@ -68,11 +68,21 @@ fn like_root(member: &Arc<TableDescriptor>, root: &TableDescriptor) -> Arc<Table
     if stamp::position(root).is_some() { stamp::with_column(member.clone()) } else { member.clone() }
 }
 
-/// What stands for the root's row id in a member that has a primary key.
-pub(crate) fn derived_row_id(key: &[u8]) -> Datum {
-    let mut hash = Fnv64::default();
-    hash.update(key);
-    Datum::Int8((hash.finish() % (1 << 47)) as i64)
+/// Where a relative has this column. An opaque row id and an ordinary one are not the same.
+fn position_in(relative: &TableDescriptor, column: &ColumnDescriptor) -> Option<usize> {
+    relative.position_of(&column.name).filter(|at| !column.hidden || relative.columns[*at].ty == column.ty)
+}
+
+/// Gives what stands for the root's row id in a member that lacks it, from the key of the row.
+pub(crate) fn derived_row_id(root: &TableDescriptor) -> fn(&[u8]) -> Datum {
+    if root.primary.is_opaque() {
+        return |key| Datum::bytes(key);
+    }
+    |key| {
+        let mut hash = Fnv64::default();
+        hash.update(key);
+        Datum::Int8((hash.finish() % (1 << 47)) as i64)
+    }
 }
 
 fn table_in(catalog: &CatalogSnapshot, oid: u32) -> Result<&Arc<TableDescriptor>, Error> {

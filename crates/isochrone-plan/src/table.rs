@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isochrone_base::entry;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, ROW_ID, TableDescriptor};
+use isochrone_catalog::former_key;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, key_loses};
 use isochrone_kv::Columns;
@@ -41,6 +42,7 @@ pub struct TableReader {
     /// Primary key columns in the value of a covering index's entry.
     entry: Vec<KeyColumn>,
     wanted: Vec<(u32, usize)>,
+    former_key: former_key::Decoder,
     absent: Vec<Datum>,
     /// By slot.
     relabels: Vec<(usize, Relabel)>,
@@ -82,7 +84,7 @@ impl TableReader {
             let key = |(n, (id, desc)): (usize, &(u32, bool))| match index.expression(n) {
                 Some((_, ty)) => Ok((index.stored_type(n, *ty), *desc, None)),
                 None if index.collator(n).is_some() => Ok((index.stored_type(n, place(*id)?.0), *desc, None)),
-                None => place(*id).map(|(ty, to)| (ty, *desc, to)),
+                None => place(*id).map(|(ty, to)| (index.stored_type(n, ty), *desc, to)),
             };
             index.columns.iter().enumerate().map(key).collect()
         };
@@ -101,6 +103,8 @@ impl TableReader {
         wanted.retain(|(id, _)| !covering || descriptor.stores(*id));
         let relabels =
             wanted.iter().filter_map(|(id, to)| Some((*to, table.column(*id)?.relabel()?))).collect();
+        let slot = |id: u32| wanted.iter().find(|column| column.0 == id && !covering).map(|column| column.1);
+        let former_key = former_key::Decoder::new(table, slot);
         let primary_prefix = index_prefix(table.table_id, 0);
         Ok(TableReader {
             prefix_len: primary_prefix.len(),
@@ -112,6 +116,7 @@ impl TableReader {
             stored,
             relabels,
             wanted,
+            former_key,
             absent: columns.iter().map(|p| table.columns[*p].missing.clone().unwrap_or_default()).collect(),
             covering,
         })
@@ -148,6 +153,10 @@ impl TableReader {
             let Some((id, _)) = self.wanted.iter().find(|(_, to)| *to == slot) else {
                 return parts(&self.key).map(Column::Key).or_else(|| parts(&self.entry).map(Column::Entry));
             };
+            if let Some(parts) = self.former_key.parts_until(slot) {
+                let is_relabeled = self.relabels.iter().any(|(to, _)| *to == slot);
+                return (!is_relabeled).then_some(Column::StoredOrKey(*id, parts));
+            }
             let absent = (is_storable(absent) && !self.covering).then(|| absent.clone())?;
             match self.relabels.iter().find(|(to, _)| *to == slot) {
                 None => Some(Column::Stored(*id, absent)),
@@ -168,6 +177,7 @@ impl TableReader {
             key: keys(&self.key),
             entry: keys(&self.entry),
             wanted: self.wanted.iter().copied().filter(|(_, to)| wanted(*to)).collect(),
+            former_key: self.former_key.only(&wanted),
             ..self.clone()
         }
     }
@@ -198,6 +208,7 @@ impl TableReader {
         }
         if !self.wanted.is_empty() {
             decode_row_or(columns, &self.wanted, row, &self.absent)?;
+            self.former_key.complete(key.get(self.prefix_len..).unwrap_or_default(), value, row)?;
             self.relabels.iter().for_each(|(to, relabel)| relabel.apply(&mut row[*to]));
         }
         Ok(())

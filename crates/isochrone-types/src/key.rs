@@ -27,6 +27,10 @@ use isochrone_base::codec::DecodeError;
 use isochrone_base::limits::KEY_BYTES_MAX;
 use isochrone_base::ordered;
 
+/// Stands for the type of a key's last part if that is a `bytea` without marker, escapes or end. No column has
+/// this type. Whoever makes such values must see to K2.
+pub const VERBATIM: Type = Type::Void;
+
 const PRESENT: u8 = 1;
 const NULL: u8 = 2;
 const ARRAY_END: u8 = 0;
@@ -44,7 +48,10 @@ const NAN: u8 = 6;
 /// all of that reversed for `desc`. 54000 for values that are too long for a key. The value must be of the type.
 pub fn encode_key(datum: &Datum, ty: &Type, desc: bool, out: &mut Vec<u8>) -> Result<()> {
     let start = out.len();
-    encode(datum, ty, out)?;
+    match (ty, datum) {
+        (Type::Void, Datum::Bytes(verbatim)) => out.extend_from_slice(verbatim),
+        _ => encode(datum, ty, out)?,
+    }
     if out.len() - start > KEY_BYTES_MAX {
         let size = out.len() - start;
         out.truncate(start);
@@ -198,7 +205,9 @@ fn encode_numeric(v: &Numeric, out: &mut Vec<u8>) {
 /// Takes a value from the front of `input`; equal to what was encoded, but for what equality does not see (K3).
 /// XX001 for bytes that are no encoding.
 pub fn decode_key(ty: &Type, desc: bool, input: &mut &[u8]) -> Result<Datum> {
-    if !desc {
+    if matches!(ty, Type::Void) {
+        return Ok(Datum::bytes(std::mem::take(input)));
+    } else if !desc {
         return decode(ty, input);
     }
     let turned: Vec<u8> = input.iter().take(KEY_BYTES_MAX + 1).map(|b| !b).collect();

@@ -11,6 +11,7 @@ use crate::descriptor::{
     AccessMethod, ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, Partition, Partitions,
     ReferentialAction, SourceColumn, TableDescriptor, TopicDescriptor, ViewDescriptor, ViewSource,
 };
+use crate::former_key::Part;
 
 const COLUMN: u8 = 1;
 const INDEX: u8 = 2;
@@ -42,6 +43,8 @@ const TOPIC: u8 = 130;
 const STORES_INCLUDED: u8 = 140;
 /// Since cluster version [`isochrone_base::version::RELABELED_COLUMNS`].
 const RELABELED: u8 = 141;
+/// Since cluster version [`isochrone_base::version::OPAQUE_ROW_IDS`].
+const FORMER_KEY: u8 = 150;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 4] =
@@ -134,6 +137,13 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
             index.keys.values().for_each(|key| put_collation(out, key.collation.as_ref()))
         });
     }
+    record(FORMER_KEY, 0, &|out| {
+        put_list(out, &table.primary.former_key, |out, part| {
+            put_u64(out, part.column.into());
+            put_type(out, part.ty);
+            put_flags(out, [part.descending]);
+        })
+    });
     record(PARAMETERS, 0, &|out| put_pairs(out, &table.parameters));
     for (n, check) in table.checks.iter().enumerate() {
         record(CHECK, n, &|out| {
@@ -180,6 +190,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                     [r.u8()?, r.u8()?].map(|letter| (letter != 0).then_some(letter));
                 tuning.parameters = get_pairs(r)?;
             }
+            (FORMER_KEY, 0) => table.primary.former_key = get_list(r, get_former_part)?,
             (PARAMETERS, 0) => table.parameters = get_pairs(r)?,
             (
                 tag @ (INDEX | INDEX_METHOD | KEY_CLASSES | INDEX_PARAMETERS | INDEX_TUNING | PARTITIONS
@@ -233,6 +244,11 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
         }
     }
     Ok(table)
+}
+
+fn get_former_part(r: &mut Reader) -> Result<Part, DecodeError> {
+    let (column, ty, [descending]) = (r.u32()?, get_type(r)?, get_flags(r)?);
+    Ok(Part { column, ty, descending })
 }
 
 pub(super) fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {

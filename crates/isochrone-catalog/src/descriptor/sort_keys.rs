@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_types::key::encode_key;
+use isochrone_types::key::{VERBATIM, encode_key};
 use isochrone_types::strings::collation::{Collator, VERSION, key_type};
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -36,7 +36,11 @@ impl IndexDescriptor {
     /// The type that entries have for the n-th key, whose values have the type `ty`.
     #[inline]
     pub fn stored_type(&self, n: usize, ty: Type) -> Type {
-        if self.collator(n).is_some() { key_type(ty) } else { ty }
+        match self.collator(n) {
+            Some(_) => key_type(ty),
+            None if self.is_opaque() => VERBATIM,
+            None => ty,
+        }
     }
 
     /// Do its entries hold the values of this column, rather than their sort keys?
@@ -62,7 +66,9 @@ impl IndexDescriptor {
     #[inline]
     pub fn encode_key(&self, n: usize, value: &Datum, ty: &Type, out: &mut Vec<u8>) -> Result<(), Error> {
         let descending = self.columns[n].1;
-        let Some(collator) = self.collator(n) else { return encode_key(value, ty, descending, out) };
+        let Some(collator) = self.collator(n) else {
+            return encode_key(value, if self.is_opaque() { &VERBATIM } else { ty }, descending, out);
+        };
         self.check_current()?;
         encode_key(&collator.key(value)?, &key_type(*ty), descending, out)
     }

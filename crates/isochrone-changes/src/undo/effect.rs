@@ -64,6 +64,8 @@ fn hiding_change(old: &TableDescriptor, new: Option<Descriptor>) -> Option<&'sta
     let Some(Descriptor::Table(new)) = new else { return Some("dropped") };
     if new.table_id != old.table_id {
         Some("truncated or rewrote")
+    } else if new.primary.columns != old.primary.columns {
+        Some("dropped the primary key of")
     } else if (&new.schema, &new.name) != (&old.schema, &old.name) {
         Some("renamed")
     } else if old.columns.iter().any(|column| new.column(column.id).is_none_or(|c| c.name != column.name)) {

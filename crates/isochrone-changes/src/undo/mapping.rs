@@ -7,6 +7,7 @@ use std::sync::Arc;
 use isochrone_base::hash::fnv64;
 use isochrone_base::{Key, Timestamp};
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::former_key;
 use isochrone_plan::hierarchy::PartitionCheck;
 use isochrone_types::datum::are_identical;
 use isochrone_types::{Datum, Error};
@@ -102,9 +103,13 @@ impl Mapping {
         let catalog = &consumer.names.snapshot;
         let refuse = |what| Ok(Err(Obstacle::Schema(format!("table {} was {what} since", relation(then)))));
         let now = match catalog.table_by_oid(then.oid).map(|entry| &entry.table) {
-            Some(now) if now.table_id == then.table_id => now,
             // Nothing records how a rewrite has computed the new values.
-            Some(_) => return refuse("truncated, rewritten or restored"),
+            Some(now) if now.table_id != then.table_id => return refuse("truncated, rewritten or restored"),
+            // A later row with the same key would no longer be seen as a conflict.
+            Some(now) if now.primary.columns != then.primary.columns => {
+                return refuse("left without its primary key");
+            }
+            Some(now) => now,
             None => return refuse("dropped"),
         };
         let table = Scope::new(consumer, catalog).table(now, Timestamp::MIN)?;
@@ -174,7 +179,10 @@ impl Mapping {
             Entry::Vacant(entry) => entry.insert(table.relative(&sibling)?),
         };
         // No sequence gives a negative row id, and the undo of an earlier change derives the same one.
-        let row_id = Datum::Int8(fnv64(&key).cast_signed() | i64::MIN);
+        let row_id = match sibling.descriptor.primary.is_opaque() {
+            true => former_key::derived(fnv64(&key)),
+            false => Datum::Int8(fnv64(&key).cast_signed() | i64::MIN),
+        };
         let value = |column: &ColumnDescriptor| {
             own.position_of(&column.name).filter(|_| !column.hidden).map_or(&row_id, |at| &values[at]).clone()
         };

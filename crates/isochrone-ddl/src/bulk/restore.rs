@@ -20,7 +20,7 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::descriptor::{
     IndexState, PartitionBound, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
-use isochrone_catalog::{CatalogSnapshot, Names, store};
+use isochrone_catalog::{CatalogSnapshot, Names, former_key, store};
 use isochrone_gateway::database::settled_now;
 use isochrone_gateway::dropped::Dropped;
 use isochrone_gateway::journal::Journal;
@@ -28,7 +28,7 @@ use isochrone_gateway::past;
 use isochrone_jobs::state;
 use isochrone_syntax::name::Name;
 use isochrone_types::output::Notice;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Datum, Error, SqlState};
 
 pub use self::counterparts::Counterparts;
 pub use self::difference::clear_name;
@@ -200,7 +200,9 @@ impl Earlier {
         let table = ctx.lock_table(old.oid).await?;
         let are_columns_alike = table.columns.len() == old.columns.len()
             && table.columns.iter().zip(&old.columns).all(|(new, old)| {
-                (new.id, new.ty, new.domain) == (old.id, old.ty, old.domain) && new.not_null <= old.not_null
+                (new.id, new.domain) == (old.id, old.domain)
+                    && (new.ty == old.ty || new.hidden && old.hidden)
+                    && new.not_null <= old.not_null
             });
         let were_checked = table
             .checks
@@ -328,9 +330,17 @@ impl Earlier {
         // All rows of a copy are new to slots.
         let journal = Journal::of_table(ctx.db, ctx.database.oid, &new).filter(|_| oid != old.oid);
         sequences.begin_table((old, &self.names), (&new, &ctx.names()));
-        let mut reader = Reader::at(ctx, old, self.ts)?;
+        // A primary key that came and went may have left the other kind of row id.
+        let renumbered = old.columns.iter().zip(&new.columns).position(|(a, b)| a.hidden && a.ty != b.ty);
+        let row_id: fn(i64) -> Datum =
+            if new.primary.is_opaque() { former_key::numbered } else { Datum::Int8 };
+        let (mut reader, mut count) = (Reader::at(ctx, old, self.ts)?, 0);
         while let Some(rows) = reader.next(ctx).await? {
             for mut row in rows {
+                count += 1;
+                if let Some(at) = renumbered {
+                    row[at] = row_id(count);
+                }
                 self.counterparts.convert_row(old, &mut row)?;
                 sequences.note_row(&row);
                 journal.map_or(Ok(()), |journal| loader.journal(&row, journal, ctx.txn))?;

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::version::ONLINE_REWRITES;
-use isochrone_catalog::descriptor::{
-    CheckDescriptor, IndexState, ROW_ID, SequenceDescriptor, TableDescriptor,
-};
+use isochrone_catalog::descriptor::{CheckDescriptor, IndexState, ROW_ID, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_gateway::locks::Mode;
@@ -26,11 +24,10 @@ use crate::hierarchy::{attach, inherit, recursion};
 use crate::indexes::index;
 use crate::streams::publication::{set_identity, set_unlogged};
 use crate::tables::create_table::{
-    Parts, WantedKey, add_checks, add_row_id, check_attributes, check_expressions, constraint_name,
-    make_index,
+    Parts, WantedKey, add_checks, check_attributes, check_expressions, constraint_name, make_index,
 };
 use crate::tables::partition::in_the_way;
-use crate::tables::{column, foreign_key, parameters, partition, tuning};
+use crate::tables::{column, foreign_key, parameters, partition, primary_key, tuning};
 use crate::view::before_alter;
 use crate::{Action, DdlContext, bare_name, drop, relation, trigger, view, wrong_kind};
 
@@ -538,33 +535,10 @@ async fn drop_constraint(
     let what = format!("constraint {name} on {}", drop::described(ctx, table.oid));
     foreign_key::drop_referring(ctx, table.oid, &what, cascade, |_, key| key.parent_index == id).await?;
     if id == 0 {
-        drop_primary_key(ctx, table.oid).await
+        primary_key::remove(ctx, table.oid).await
     } else {
         drop::remove_index(ctx, &ctx.table(table.oid)?, id)
     }
-}
-
-/// Moves the rows of a locked table under hidden row ids.
-pub(crate) async fn drop_primary_key(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
-    let table = &ctx.table(oid)?;
-    let mut next = fresh_copy(ctx, table).await?;
-    add_row_id(ctx, &mut next).await?;
-    // Rows get ids in the order of their old keys; the sequence goes on above them.
-    let sequence = next.columns.last().map(|c| (next.oid, c.id));
-    let next = Arc::new(next);
-    let count = std::sync::atomic::AtomicI64::new(0);
-    let map = move |mut row: Vec<Datum>| {
-        row.push(Datum::Int8(count.fetch_add(1, std::sync::atomic::Ordering::Relaxed) + 1));
-        Ok(row)
-    };
-    let rows = rewrite_table(ctx, table, &next, None, &map).await?;
-    let made = ctx.catalog().sequences().find(|s| s.owned_by == sequence).cloned();
-    if let Some(made) = made {
-        let mut made = SequenceDescriptor::clone(&made);
-        made.start = rows as i64 + 1;
-        ctx.put_sequence(made)?;
-    }
-    ctx.put_table(TableDescriptor::clone(&next))
 }
 
 fn rename_constraint(

@@ -22,14 +22,14 @@ use crate::bulk::rewrite::{check_not_null, contains_null, has_rows, rewrite_tabl
 use crate::indexes::index_keys;
 use crate::sequence::SequenceChange;
 use crate::streams::topic_source;
-use crate::tables::alter::{add_constraints, drop_primary_key, fresh_copy, verify_check};
+use crate::tables::alter::{add_constraints, fresh_copy, verify_check};
 use crate::tables::create_table::{
     Parts, add_owned_sequence, check_column_name, check_columns, check_expressions, check_identity_type,
     identity_kind,
 };
 use crate::tables::expressions;
 use crate::tables::in_place::InPlace;
-use crate::tables::{foreign_key, parameters, tuning};
+use crate::tables::{foreign_key, parameters, primary_key, tuning};
 use crate::trigger::drop_using;
 use crate::{Action, DdlContext, drop, sequence};
 
@@ -245,7 +245,7 @@ async fn detach_one(ctx: &mut DdlContext<'_>, oid: u32, name: &str, cascade: boo
         .await?;
     drop::drop_relations(ctx, &drop::owned_sequences(ctx, &table, Some(id)), cascade).await?;
     if indexes.contains(&0) {
-        drop_primary_key(ctx, oid).await?;
+        primary_key::remove(ctx, oid).await?;
     }
     Ok(())
 }

@@ -395,8 +395,12 @@ pub(crate) fn constraint_name(
     }
 }
 
-/// Adds the hidden row id and its sequence, and makes it the primary key.
-pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
+/// Adds the hidden row id and its sequence, and makes it the primary key. It is opaque if it follows a former key.
+pub(crate) async fn add_row_id(
+    ctx: &mut DdlContext<'_>,
+    table: &mut TableDescriptor,
+    former_key: Vec<isochrone_catalog::former_key::Part>,
+) -> Result<(), Error> {
     let name = ctx.catalog().free_name(&table.schema, &made_name(&table.name, ROW_ID, "seq"), &[]);
     let is_apart = ctx.store().has_version(DEFINITION_DETAILS) && table.next_column_id < ROW_ID_COLUMN;
     let id = if is_apart { ROW_ID_COLUMN } else { table.next_column_id };
@@ -417,17 +421,22 @@ pub(crate) async fn add_row_id(ctx: &mut DdlContext<'_>, table: &mut TableDescri
         cache: ROW_ID_BLOCK,
         owned_by: Some((table.oid, id)),
     })?;
+    let (ty, default) = match former_key.is_empty() {
+        true => (Type::Int8, sequence::nextval_of(ctx, table, oid)?),
+        false => (Type::Bytea, sequence::next_opaque_id_of(ctx, table, oid)?),
+    };
     table.columns.push(ColumnDescriptor {
         not_null: true,
-        default: Some(sequence::nextval_of(ctx, table, oid)?),
+        default: Some(default),
         hidden: true,
-        ..ColumnDescriptor::new(id, ROW_ID.to_string(), Type::Int8)
+        ..ColumnDescriptor::new(id, ROW_ID.to_string(), ty)
     });
     table.primary = IndexDescriptor {
         id: 0,
         name: made_name(&table.name, "", "pkey"),
         unique: true,
         columns: vec![(id, false)],
+        former_key,
         state: IndexState::Public,
         constraint: false,
         ..Default::default()
@@ -676,7 +685,7 @@ async fn create_from_parts(
         add_key(ctx, &mut table, key)?;
     }
     if table.primary.columns.is_empty() {
-        add_row_id(ctx, &mut table).await?;
+        add_row_id(ctx, &mut table, Vec::new()).await?;
     }
     add_checks(ctx, &mut table, parts.checks, false)?;
     check_expressions(ctx, &table)?;

@@ -10,4 +10,5 @@ pub(crate) mod in_place;
 pub(crate) mod like;
 pub(crate) mod parameters;
 pub(crate) mod partition;
+pub(crate) mod primary_key;
 pub(crate) mod tuning;

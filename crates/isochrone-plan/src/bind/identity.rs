@@ -108,8 +108,11 @@ impl Binder<'_> {
         let Some(names) = self.catalog.names().filter(|_| location_columns(table).is_some()) else {
             return false;
         };
+        let has_other_key = |member: &TableDescriptor| {
+            !member.has_row_id() || member.primary.is_opaque() != table.primary.is_opaque()
+        };
         match table.has_row_id() {
-            true => names.snapshot.subtree(table.oid).iter().any(|member| !member.has_row_id()),
+            true => names.snapshot.subtree(table.oid).iter().any(|member| has_other_key(member)),
             false => !keeps_constraints(table),
         }
     }

@@ -17,7 +17,7 @@ use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, Settings, SqlState};
 
 use super::routing::{PartitionCheck, Router};
-use super::{derived_row_id, like_root, table_in};
+use super::{derived_row_id, like_root, position_in, table_in};
 use crate::bind::Binder;
 use crate::node::Exprs;
 use crate::physical::build::Planner;
@@ -54,6 +54,7 @@ pub struct Member {
     pub arbiter: Option<usize>,
     /// Where it has each column of the root. It can lack only the row id.
     positions: Vec<Option<usize>>,
+    derived_row_id: fn(&[u8]) -> Datum,
 }
 
 impl Member {
@@ -81,8 +82,10 @@ impl Member {
 
     /// One of its rows as the hierarchy shows it, which ends with the member's oid and the row's key.
     pub fn root_row(&self, row: &[Datum], key: &[u8]) -> Vec<Datum> {
-        let columns =
-            self.positions.iter().map(|at| at.map_or_else(|| derived_row_id(key), |at| row[at].clone()));
+        let columns = self
+            .positions
+            .iter()
+            .map(|at| at.map_or_else(|| (self.derived_row_id)(key), |at| row[at].clone()));
         columns.chain([Datum::Oid(self.writer.table.oid), Datum::bytes(key)]).collect()
     }
 }
@@ -277,7 +280,7 @@ impl Planner<'_, '_> {
 
     fn member(&mut self, members: &Members, table: &Arc<TableDescriptor>) -> Result<Member, Error> {
         let (Members { root, changes, .. }, catalog) = (members, self.binder.hierarchies()?);
-        let positions = Vec::from_iter(root.columns.iter().map(|column| table.position_of(&column.name)));
+        let positions = Vec::from_iter(root.columns.iter().map(|column| position_in(table, column)));
         let mut writer = TableWriter::new(table, self.binder.catalog)?;
         let updates = writer.with_generated(changes.updates.iter().filter_map(|at| positions[*at]).collect());
         let indexes = changed_indexes(&writer, &updates).1;
@@ -307,6 +310,14 @@ impl Planner<'_, '_> {
         let arbiter = changes.arbiter.filter(|_| is_destination).map(arbiter).transpose()?;
         let share = |check| MemberCheck(Arc::new(Tree::new(self.binder.depth, || check)));
         let checks = checks.into_iter().map(share).collect();
-        Ok(Member { writer, checks, row_id, indexes, arbiter, positions })
+        Ok(Member {
+            writer,
+            checks,
+            row_id,
+            indexes,
+            arbiter,
+            positions,
+            derived_row_id: derived_row_id(root),
+        })
     }
 }

@@ -11,7 +11,7 @@ use isochrone_syntax::compile;
 use isochrone_types::{Datum, Error, Type};
 
 use super::pruning::{Scanned, Selection};
-use super::{MEMBER_COLUMN, ROW_KEY_COLUMN, derived_row_id, like_root};
+use super::{MEMBER_COLUMN, ROW_KEY_COLUMN, derived_row_id, like_root, position_in};
 use crate::bind::computed;
 use crate::costs::cost::{self, Cost};
 use crate::expr::{ColId, Expr};
@@ -133,7 +133,7 @@ impl Planner<'_, '_> {
         goal: &Goal,
     ) -> Result<Node, Error> {
         compile::build(SCAN_NODES);
-        let own = Vec::from_iter(member.columns.iter().map(|column| match table.position_of(&column.name) {
+        let own = Vec::from_iter(member.columns.iter().map(|column| match position_in(table, column) {
             Some(at) => cols[at],
             None => self.binder.new_col(&column.name, column.ty),
         }));
@@ -143,7 +143,7 @@ impl Planner<'_, '_> {
                 MEMBER_COLUMN => Expr::constant(Datum::Oid(member.oid), Type::Oid),
                 ROW_KEY_COLUMN => self.of_row_key(member, &own, Type::Bytea, |key| Datum::bytes(key))?,
                 _ if own.contains(col) => self.col(*col),
-                _ if column.hidden => self.of_row_key(member, &own, column.ty, derived_row_id)?,
+                _ if column.hidden => self.of_row_key(member, &own, column.ty, derived_row_id(table))?,
                 _ => {
                     return Err(Error::internal(format!("\"{}\" lacks a column of its parent", member.name)));
                 }

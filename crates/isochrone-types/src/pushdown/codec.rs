@@ -1,7 +1,7 @@
 //! Programs as bytes. Integers are varints, lists and byte strings begin with their length, values are as in [`crate::row`].
 //!
 //!     program = version (1) | column.. | filter.. | output
-//!     column  = 0 id value | 1 part.. | 2 part..            part = oid, modifier, descending
+//!     column  = 0 id value | 1 part.. | 2 part.. | 9 id part..        part = oid, modifier, descending
 //!     expr    = 0 column | 1 value | 2 operator expr.. | 3 column bytes | 4 metric column value
 //!     output  = 0 | 1 (expr, descending, NULLs first).. count | 2 expr.. (fold, expr)..
 //!
@@ -30,6 +30,14 @@ fn put_value(out: &mut Vec<u8>, value: &Datum) {
     put_bytes(out, &bytes);
 }
 
+fn put_parts(out: &mut Vec<u8>, parts: &[(Type, bool)]) {
+    put_list(out, parts, |out, (ty, desc)| {
+        put_u64(out, ty.oid().into());
+        put_u64(out, ty.typmod().cast_unsigned().into());
+        out.push((*desc).into());
+    });
+}
+
 fn put_column(out: &mut Vec<u8>, column: &Column) {
     match column {
         Column::Stored(id, absent) => {
@@ -44,11 +52,12 @@ fn put_column(out: &mut Vec<u8>, column: &Column) {
         }
         Column::Key(parts) | Column::Entry(parts) => {
             out.push(if matches!(column, Column::Key(_)) { 1 } else { 2 });
-            put_list(out, parts, |out, (ty, desc)| {
-                put_u64(out, ty.oid().into());
-                put_u64(out, ty.typmod().cast_unsigned().into());
-                out.push((*desc).into());
-            });
+            put_parts(out, parts);
+        }
+        Column::StoredOrKey(id, parts) => {
+            out.push(9);
+            put_u64(out, (*id).into());
+            put_parts(out, parts);
         }
     }
 }
@@ -127,6 +136,7 @@ impl Input {
             0u8 => Column::Stored(self.number()?, self.value()?),
             1 => Column::Key(self.list(part)?),
             2 => Column::Entry(self.list(part)?),
+            9 => Column::StoredOrKey(self.number()?, self.list(part)?),
             kind @ (3 | 4) => Column::Relabeled(self.number()?, self.value()?, kind == 4),
             _ => return None,
         })

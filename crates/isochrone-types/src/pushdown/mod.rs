@@ -53,6 +53,8 @@ pub enum Column {
     Stored(u32, Datum),
     /// The same for a timestamp, which may be stored with or without a time zone. True: it is read with one.
     Relabeled(u32, Datum, bool),
+    /// In the value under this id, or where it is absent there, the last of these parts of the key.
+    StoredOrKey(u32, Vec<(Type, bool)>),
     /// The last of these parts of the key: type, descending.
     Key(Vec<(Type, bool)>),
     /// The same in the value, which an index entry has as a key.
@@ -174,7 +176,9 @@ impl Program {
     /// The columns that it takes from the value of a row.
     pub fn stored_columns(&self) -> ColumnSet {
         ColumnSet::of(self.columns.iter().filter_map(|column| match column {
-            Column::Stored(id, _) | Column::Relabeled(id, ..) => Some(u64::from(*id)),
+            Column::Stored(id, _) | Column::Relabeled(id, ..) | Column::StoredOrKey(id, _) => {
+                Some(u64::from(*id))
+            }
             Column::Key(_) | Column::Entry(_) => None,
         }))
     }

@@ -41,7 +41,7 @@ impl<'a> Chunk<'a> {
     /// The rows that pass.
     pub fn select(&'a self, filters: &'a [Expr]) -> Option<Selection<'a>> {
         let stored = |(at, column): (usize, &Column)| {
-            if let Column::Stored(id, _) | Column::Relabeled(id, ..) = column {
+            if let Column::Stored(id, _) | Column::Relabeled(id, ..) | Column::StoredOrKey(id, _) = column {
                 Some((*id, at))
             } else {
                 None
@@ -124,11 +124,12 @@ impl<'a> Selection<'a> {
         Some(())
     }
 
+    /// NULL for the rows in whose values the column has been located.
     fn key_column(&self, column: usize, parts: &[(Type, bool)], in_value: bool) -> Option<Vec<Cell<'a>>> {
         let Chunk { rows, keys, .. } = self.chunk;
         let decode = || {
             let mut values = Vec::from_iter(rows.iter().map(|_| Datum::Null));
-            for &at in &self.rows {
+            for &at in self.rows.iter().filter(|at| self.offsets[column * rows.len() + **at] == 0) {
                 let mut rest = if in_value { isochrone_base::entry::split(rows[at].1).1 } else { rows[at].0 };
                 for (ty, desc) in parts {
                     values[at] = decode_key(ty, *desc, &mut rest).ok()?;
@@ -141,16 +142,20 @@ impl<'a> Selection<'a> {
     }
 
     fn column(&mut self, column: usize) -> Option<Vec<Cell<'a>>> {
-        let (rows, (id, absent)) = (
-            self.chunk.rows,
-            match self.chunk.columns.get(column)? {
-                Column::Stored(id, absent) | Column::Relabeled(id, absent, _) => (*id, Cell::of(absent)),
-                Column::Key(parts) => return self.key_column(column, parts, false),
-                Column::Entry(parts) => return self.key_column(column, parts, true),
-            },
-        );
-        self.locate(id)?;
-        let (mut cells, offsets) = (vec![absent; self.len()], &self.offsets[column * rows.len()..]);
+        let (rows, columns) = (self.chunk.rows, self.chunk.columns);
+        let mut cells = match columns.get(column)? {
+            Column::Stored(id, absent) | Column::Relabeled(id, absent, _) => {
+                self.locate(*id)?;
+                vec![Cell::of(absent); self.len()]
+            }
+            Column::StoredOrKey(id, parts) => {
+                self.locate(*id)?;
+                self.key_column(column, parts, false)?
+            }
+            Column::Key(parts) => return self.key_column(column, parts, false),
+            Column::Entry(parts) => return self.key_column(column, parts, true),
+        };
+        let offsets = &self.offsets[column * rows.len()..];
         for (cell, &at) in cells.iter_mut().zip(&self.rows) {
             if offsets[at] > 0 {
                 *cell = Cell::read(&rows[at].1[offsets[at] as usize..])?;

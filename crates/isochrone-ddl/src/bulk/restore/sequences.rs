@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_base::bank;
-use isochrone_catalog::Names;
 use isochrone_catalog::bound::sql_of;
 use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor};
+use isochrone_catalog::{Names, former_key};
 use isochrone_gateway::database::Database;
 use isochrone_kv::row_ids;
 use isochrone_plan::definition::{Site, bound};
@@ -52,7 +52,7 @@ fn sequences_of(names: &Names, table: &Table, column: &ColumnDescriptor) -> BTre
             let sql = sql_of(default).to_ascii_lowercase();
             let is_plain = sql.starts_with("nextval(") && sql.find(')') == Some(sql.len() - 1);
             let used = text.uses(level.oid).into_iter().filter_map(|used| catalog.sequence_by_oid(used.oid));
-            found.extend(used.map(|sequence| (sequence.oid, is_plain)));
+            found.extend(used.map(|sequence| (sequence.oid, is_plain || column.hidden)));
         }
     }
     found
@@ -87,6 +87,7 @@ impl Sequences {
                 let (bounds, end) =
                     (sequence.min..=sequence.max, sequence.furthest([sequence.min, sequence.max]));
                 let value = row[*at].as_i64().map(|id| if *is_row_id { row_ids::number_of(id) } else { id });
+                let value = value.or_else(|| former_key::number_of(&row[*at]));
                 let value = value.filter(|value| bounds.contains(value) && Some(*value) != end);
                 *in_rows = sequence.furthest(value.into_iter().chain(*in_rows));
             }

@@ -35,6 +35,8 @@ pub(super) struct Key {
     pub is_nullable: bool,
     /// It was declared for LIKE, or reading all of it costs no more than reading the table.
     pub is_for_patterns: bool,
+    /// An opaque row id. Its encoding has no end, so it can only be looked up as the whole key of a row.
+    pub is_opaque: bool,
 }
 
 pub(crate) struct Index {
@@ -167,7 +169,8 @@ impl Planner<'_, '_> {
             };
             let is_for_patterns =
                 number == 0 || index.class(n).is_some_and(|class| class.ends_with("_pattern_ops"));
-            keys.push(Key { expr, desc: *desc, is_nullable, is_for_patterns });
+            let is_opaque = table.primary.is_opaque() && *id == table.primary.columns[0].0;
+            keys.push(Key { expr, desc: *desc, is_nullable, is_for_patterns, is_opaque });
         }
         let predicate = match &index.predicate {
             Some(text) => {

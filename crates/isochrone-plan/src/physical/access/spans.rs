@@ -140,7 +140,9 @@ impl<'f> Finder<'f> {
         for key in &searched[self.skipped..] {
             let terms =
                 conditions.iter().filter_map(|e| Some((*e, Term::of(e, &key.expr, &self.table.cols)?)));
-            let terms = Vec::from_iter(terms);
+            let is_lookup =
+                |term: Term| self.index.number == 0 && (term.is_list() || matches!(term, Term::Equal(_)));
+            let terms = Vec::from_iter(terms.filter(|(_, term)| !key.is_opaque || is_lookup(*term)));
             let single = terms.iter().find(|(_, term)| term.is_single());
             let Some((e, term)) = single.or(terms.iter().find(|(_, term)| term.is_list())) else {
                 for (e, term) in

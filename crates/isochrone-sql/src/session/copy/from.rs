@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use isochrone_base::memory::Account;
 use isochrone_catalog::bound::sql_of;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::former_key;
 use isochrone_catalog::relation::Sequences;
 use isochrone_catalog::routines::{Event, Timing};
 use isochrone_catalog::rows::check_forms;
@@ -229,6 +230,13 @@ async fn missing_values(
             fill.push((at, Fill::Constant(Datum::Null)));
             continue;
         };
+        if column.hidden && table.primary.is_opaque() {
+            let (catalog, owner) = (session.txn.catalog(), Some((table.oid, column.id)));
+            let owned = catalog.sequences().find(|sequence| sequence.owned_by == owner).map(|s| s.oid);
+            let Some(oid) = owned else { return Ok(None) };
+            fill.push((at, Fill::Sequence(oid)));
+            continue;
+        }
         let (view, shared) = (session.view(), Arc::new(TableDescriptor::clone(table)));
         let Ok(bound) =
             Formula::new(&*view, session.settings.eval(), &shared, default, Yields::Column(column))
@@ -443,8 +451,14 @@ impl CopyIn {
                         Fill::Sequence(oid) => {
                             // Each block is a commit. What is left of the last one may become a gap.
                             session.ctx.sequences.reserve_from_block(*oid, 1, self.rows / 64).await?;
-                            let value = Datum::Int8(session.ctx.sequences.take(*oid)?);
-                            fit::to_type(value, &self.table.columns[*at].ty, session.settings.eval())?
+                            let (number, column) =
+                                (session.ctx.sequences.take(*oid)?, &self.table.columns[*at]);
+                            match column.hidden && self.table.primary.is_opaque() {
+                                true => former_key::numbered(number),
+                                false => {
+                                    fit::to_type(Datum::Int8(number), &column.ty, session.settings.eval())?
+                                }
+                            }
                         }
                     };
                 }
