@@ -198,7 +198,10 @@ impl Budget {
             // In whole grains, as accounts take them.
             self.limit - self.limit / 32 / GRAIN_BYTES * GRAIN_BYTES
         } else {
-            self.ask_process(bytes)?;
+            // Asking takes a system call. A session that holds much still opens many small accounts.
+            if bytes >= GRAIN_BYTES {
+                self.ask_process(bytes)?;
+            }
             self.limit_for_large()
         };
         let free = |used: usize| used.checked_add(bytes).filter(|n| *n <= limit);
@@ -463,6 +466,17 @@ mod tests {
         assert_eq!(budget.admit(1).unwrap_err().of, Bound::Process);
         assert_eq!(a.grow(SMALL_BYTES).unwrap_err().limit, 100 * SMALL_BYTES);
         budget.account().grow(SMALL_BYTES).unwrap();
+    }
+
+    #[test]
+    fn the_process_is_not_asked_for_the_small_accounts_of_a_large_session() {
+        let (held, gauge) = (Arc::new(AtomicUsize::new(0)), Arc::default());
+        let budget = Budget::of_process(usize::MAX, usize::MAX, Box::new(Grown(held.clone())), 9 * SMALL_BYTES);
+        let mut large = budget.account_in(&gauge);
+        large.grow(2 * SMALL_BYTES).unwrap();
+        held.store(10 * SMALL_BYTES, Ordering::Relaxed);
+        budget.account_in(&gauge).grow(100).unwrap();
+        assert_eq!(budget.account_in(&gauge).grow(GRAIN_BYTES).unwrap_err().of, Bound::Process);
     }
 
     #[test]
