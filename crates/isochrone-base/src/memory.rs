@@ -471,7 +471,8 @@ mod tests {
     #[test]
     fn the_process_is_not_asked_for_the_small_accounts_of_a_large_session() {
         let (held, gauge) = (Arc::new(AtomicUsize::new(0)), Arc::default());
-        let budget = Budget::of_process(usize::MAX, usize::MAX, Box::new(Grown(held.clone())), 9 * SMALL_BYTES);
+        let budget =
+            Budget::of_process(usize::MAX, usize::MAX, Box::new(Grown(held.clone())), 9 * SMALL_BYTES);
         let mut large = budget.account_in(&gauge);
         large.grow(2 * SMALL_BYTES).unwrap();
         held.store(10 * SMALL_BYTES, Ordering::Relaxed);

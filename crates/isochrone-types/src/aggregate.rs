@@ -21,6 +21,10 @@ pub use regression::takes_pairs;
 /// Most bytes that a `string_agg`, and most elements that an `array_agg` collects. More is 54000.
 pub const COLLECTED_MAX: usize = 64 << 20;
 
+/// The name of the `array_agg` behind percentiles and `mode`. Its result may be spilled
+/// ([`crate::Array::is_spilled`]).
+pub const SORTED_VALUES: &str = "sorted_values";
+
 /// Which aggregate, with what its result needs to know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Kind {

@@ -179,6 +179,7 @@ pub fn is_storable(d: &Datum) -> bool {
     let is_known = |ty: Type| Type::from_oid(ty.oid()).is_some();
     match d {
         Datum::Record(r) => r.is_keyed() && r.values().iter().all(is_storable),
+        Datum::Array(a) if a.is_spilled() => false,
         Datum::Array(a) => is_known(a.element) && !a.element.is_vector() && a.items.iter().all(is_storable),
         Datum::Packed(..) | Datum::Ranges(_) | Datum::Enum(..) => is_known(d.natural_type()),
         _ => true,
@@ -377,7 +378,7 @@ pub(crate) fn skip_value(input: &mut &[u8]) -> Result<(), DecodeError> {
 
 /// As [`decode_value`], for a column of a row.
 #[inline]
-fn decode_column(input: &mut &[u8]) -> Result<Datum> {
+pub(crate) fn decode_column(input: &mut &[u8]) -> Result<Datum> {
     let [tag::OMITTED, rest @ ..] = *input else { return decode_value(input) };
     *input = rest;
     Ok(Datum::Omitted)

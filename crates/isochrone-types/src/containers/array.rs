@@ -3,8 +3,10 @@
 //! Failure: 54000 for too many elements or dimensions, 2202E for parts that do not fit together, and what a large value
 //! can meet while it is made (57014, 53200).
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use crate::spill::RowStore;
 use crate::work::Room;
 use crate::{Datum, Error, Result, Settings, SqlState, Type};
 
@@ -47,6 +49,8 @@ pub struct Array {
     /// Memory of the elements; one that is shared counts each time.
     pub(crate) bytes: usize,
     lookup: lookup::Lookup,
+    /// See [`Array::is_spilled`].
+    spilled: Option<Arc<AssertUnwindSafe<RowStore>>>,
 }
 
 #[cold]
@@ -84,6 +88,35 @@ impl Array {
             items,
             dimensions,
             lookup: Default::default(),
+            spilled: None,
+        }
+    }
+
+    /// Stands for the rows of a store, which have one value each.
+    pub(crate) fn spilled(element: Type, rows: RowStore) -> Array {
+        let (bytes, spilled) = (rows.memory_bytes(), Some(Arc::new(AssertUnwindSafe(rows))));
+        Array { bytes, spilled, ..Array::new(element, Vec::new()) }
+    }
+
+    /// Are its elements in a temporary file ([`RowStore::into_array`])? Then only [`Array::count`] and [`Array::nth`]
+    /// know them. No value that SQL can name is such an array: it takes a routine's set to `unnest`, or the
+    /// sorted values of an aggregate to its final function.
+    #[inline]
+    pub fn is_spilled(&self) -> bool {
+        self.spilled.is_some()
+    }
+
+    /// How many elements it has, in memory or not.
+    pub fn count(&self) -> usize {
+        self.spilled.as_ref().map_or(self.items.len(), |rows| rows.len())
+    }
+
+    /// The element at a position below [`Array::count`].
+    #[inline]
+    pub fn nth(&self, at: usize) -> Result<Datum> {
+        match &self.spilled {
+            None => Ok(self.items[at].clone()),
+            Some(rows) => rows.with_row(at, |row| row[0].clone()),
         }
     }
 
@@ -226,6 +259,7 @@ impl<'a> Items<'a> {
             dimensions: Vec::new(),
             bytes: self.bytes,
             lookup: Default::default(),
+            spilled: None,
         }
         .shaped(dimensions)
     }

@@ -179,7 +179,12 @@ pub(super) fn rows<const N: usize>(
 }
 
 fn elements(of: Datum) -> Result<SetRows> {
-    Ok(rows((0..).map_while(move |i: usize| Some([array(&of).ok()?.items.get(i)?.clone()]))))
+    let mut positions = 0..array(&of).map_or(0, |all| all.count());
+    Ok(Box::new(move |out, _| {
+        let Some(at) = positions.next() else { return Ok(false) };
+        out.push(array(&of)?.nth(at)?);
+        Ok(true)
+    }))
 }
 
 fn matches(a: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
