@@ -12,7 +12,8 @@ use isochrone_base::{Key, KeyRange, Timestamp, Value};
 use isochrone_kv::{Error, TemporaryRows};
 
 use crate::config::Config;
-use crate::spill::table::{Change, Pace, Rows};
+use crate::spill::Pace;
+use crate::spill::table::{Change, Rows};
 
 pub(crate) type Table = Arc<tokio::sync::Mutex<Rows>>;
 

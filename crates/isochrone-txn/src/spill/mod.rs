@@ -63,6 +63,47 @@ pub(crate) struct Spilled {
     pub bytes: usize,
 }
 
+/// Lets other tasks run during long work on runs.
+#[derive(Default)]
+pub(crate) struct Pace(usize);
+
+impl Pace {
+    pub async fn step(&mut self, bytes: usize) {
+        self.0 += STEP_BYTES / STEP_ENTRIES + bytes;
+        if self.0 >= STEP_BYTES {
+            self.0 = 0;
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Lays the writes of some runs up to this number over a page of the range. The result may end early, even without a
+/// row.
+fn overlay_runs(
+    mut entries: Merge<'_>,
+    upto: usize,
+    range: &KeyRange,
+    mut page: Page,
+    options: ScanOptions,
+) -> Result<Page, Error> {
+    let mut own: Vec<(Bytes, Option<Value>)> = Vec::new();
+    let (mut keys, mut rows, mut bytes) = (0, 0, 0);
+    while let Some(entry) = entries.next_key(upto)? {
+        if entry.number != UNDONE {
+            let value = entry.value.load()?;
+            value.iter().for_each(|value| (rows, bytes) = (rows + 1, bytes + value.len()));
+            own.push((entry.key.clone(), value));
+        }
+        keys += 1;
+        if keys >= STEP_ENTRIES || rows >= options.rows_max || bytes >= STEP_BYTES {
+            page.rows.retain(|(key, _)| if options.reverse { *key >= entry.key } else { *key <= entry.key });
+            page.rest = rest_after(range, &entry.key, options.reverse);
+            break;
+        }
+    }
+    Ok(overlay(range, page, options, own.iter().map(|(key, value)| (&key[..], value))))
+}
+
 fn index_of(key: &[u8]) -> &[u8] {
     key.get(..INDEX_BYTES).unwrap_or(key)
 }
@@ -137,15 +178,11 @@ impl Spilled {
         let Some((which, _)) = self.due.clone() else { return Ok(()) };
         let runs = &self.runs[which.clone()];
         let mut writer = self.writer(space, runs[0].level + 1, runs.iter().map(|run| run.entries).sum())?;
-        let (mut entries, mut bytes) = (Merge::new(runs, &ALL, false)?, 0);
+        let (mut entries, mut pace) = (Merge::new(runs, &ALL, false)?, Pace::default());
         while let Some(entry) = entries.next()? {
             let value = if entry.number == UNDONE { None } else { entry.value.load()? };
             writer.push(&entry.key, entry.number, entry.known, value.as_deref())?;
-            bytes += STEP_BYTES / STEP_ENTRIES + value.map_or(0, |value| value.len());
-            if bytes >= STEP_BYTES {
-                bytes = 0;
-                tokio::task::yield_now().await;
-            }
+            pace.step(value.map_or(0, |value| value.len())).await;
         }
         drop(entries);
         self.runs.splice(which, [writer.finish()?]);
@@ -222,7 +259,7 @@ impl Spilled {
     pub fn overlay(
         &mut self,
         range: &KeyRange,
-        mut page: Page,
+        page: Page,
         options: ScanOptions,
         upto: usize,
     ) -> Result<Page, Error> {
@@ -238,24 +275,7 @@ impl Spilled {
         }
         let runs = self.runs.iter().filter(|run| run.oldest <= upto.min(run.live_to));
         let runs = runs.inspect(|_| (self.is_read, self.cost) = (true, self.cost + SEEK_COST));
-        let mut entries = Merge::new(runs, &part, options.reverse)?;
-        let mut own: Vec<(Bytes, Option<Value>)> = Vec::new();
-        let (mut keys, mut rows, mut bytes) = (0, 0, 0);
-        while let Some(entry) = entries.next_key(upto)? {
-            if entry.number != UNDONE {
-                let value = entry.value.load()?;
-                value.iter().for_each(|value| (rows, bytes) = (rows + 1, bytes + value.len()));
-                own.push((entry.key.clone(), value));
-            }
-            keys += 1;
-            if keys >= STEP_ENTRIES || rows >= options.rows_max || bytes >= STEP_BYTES {
-                page.rows
-                    .retain(|(key, _)| if options.reverse { *key >= entry.key } else { *key <= entry.key });
-                page.rest = rest_after(range, &entry.key, options.reverse);
-                break;
-            }
-        }
-        Ok(overlay(range, page, options, own.iter().map(|(key, value)| (&key[..], value))))
+        overlay_runs(Merge::new(runs, &part, options.reverse)?, upto, range, page, options)
     }
 
     /// The reads that it holds and that are known at or above `from`; `None` for each other entry.

@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use isochrone_base::memory::{Account, Budget};
 use isochrone_base::{Key, KeyRange, Timestamp, Value};
-use isochrone_kv::buffer::{covered, overlay, range_of, rest_after};
+use isochrone_kv::buffer::{covered, overlay, range_of};
 use isochrone_kv::{Error, Page, ScanOptions, TempSpace};
 use tokio::sync::OwnedMutexGuard;
 
 use super::run::{self, Merge, Run, UNDONE, Writer};
-use super::{ALL, STEP_BYTES, STEP_ENTRIES};
+use super::{ALL, Pace, overlay_runs};
 
 /// What a row takes in memory beside its key and value, about.
 const ROW_BYTES: usize = 96;
@@ -72,19 +72,8 @@ impl Rows {
 
     /// The first rows of a range. The page may end early, even without a row.
     pub fn scan(&self, range: &KeyRange, options: ScanOptions) -> Result<Page, Error> {
-        let mut entries = Merge::new(&self.runs, range, options.reverse)?;
-        let (mut page, mut keys, mut bytes) = (Page::default(), 0, 0);
-        while let Some(entry) = entries.next_key(UNDONE - 1)? {
-            if let Some(value) = entry.value.load()? {
-                bytes += value.len();
-                page.rows.push((entry.key.clone(), value));
-            }
-            keys += 1;
-            if keys >= STEP_ENTRIES || page.rows.len() >= options.rows_max || bytes >= STEP_BYTES {
-                page.rest = rest_after(range, &entry.key, options.reverse);
-                break;
-            }
-        }
+        let entries = Merge::new(&self.runs, range, options.reverse)?;
+        let page = overlay_runs(entries, UNDONE - 1, range, Page::default(), options)?;
         let part = covered(range, page.rest.as_ref(), options.reverse);
         let own = range_of(&self.memory, &part).map(|(key, value)| (&key[..], value));
         Ok(match options.reverse {
@@ -161,20 +150,6 @@ impl Rows {
         bytes <= SPILL_BYTES_MIN
             || bytes <= MEMORY_BYTES_MAX.min(budget.share() / MEMORY_PART)
                 && self.total.load(Ordering::Relaxed) <= budget.limit() / MEMORY_PART
-    }
-}
-
-/// Lets other tasks run during long work on runs.
-#[derive(Default)]
-pub(crate) struct Pace(usize);
-
-impl Pace {
-    pub async fn step(&mut self, bytes: usize) {
-        self.0 += STEP_BYTES / STEP_ENTRIES + bytes;
-        if self.0 >= STEP_BYTES {
-            self.0 = 0;
-            tokio::task::yield_now().await;
-        }
     }
 }
 

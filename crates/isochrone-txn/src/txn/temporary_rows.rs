@@ -11,7 +11,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::Txn;
 use crate::commit::detached;
-use crate::spill::table::{Pace, Rows};
+use crate::spill::Pace;
+use crate::spill::table::Rows;
 use crate::temporary::Changes;
 
 impl Txn {
