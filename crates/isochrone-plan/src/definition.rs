@@ -15,6 +15,7 @@ pub(crate) mod extensions;
 mod printing;
 mod spelling;
 mod trigger_rows;
+mod typing;
 mod upgrade;
 
 use std::cell::RefCell;
@@ -40,6 +41,7 @@ use isochrone_syntax::{ast, compile, script};
 use isochrone_types::{Error, Settings, Type};
 
 pub use self::printing::{Purpose, print};
+pub use self::typing::{Comparison, with_types};
 pub use self::upgrade::stored_form;
 use crate::bind::formula::fixed_settings;
 use crate::bind::notes::Notes;

@@ -417,7 +417,7 @@ async fn set_type(
     if declared != column.declared() {
         crate::dependents::check_retype(ctx, Address { oid: table.oid, column: column.id })?;
     }
-    expressions::retype(ctx, table, &mut next, at)?;
+    expressions::retyped::rebind(ctx, table, &mut next, at, using)?;
     index_keys::check_keys(ctx, &next)?;
     check_expressions(ctx, &next)?;
     let text = match (&next.columns[at].default, using) {

@@ -5,6 +5,7 @@
 //!        for ever.
 
 pub mod restored;
+pub(crate) mod retyped;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use isochrone_catalog::bound::{Address, BoundText};
 use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_plan::bind::formula::{Formula, Yields};
-use isochrone_plan::definition::{self, Purpose, Site};
+use isochrone_plan::definition::{self, Site};
 use isochrone_syntax::ast::{Expr, ExprKind};
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::visit::{Visitor, Walk};
@@ -45,12 +46,6 @@ impl DdlContext<'_> {
             return Err(Error::unsupported("a permanent definition that uses a temporary object"));
         }
         Ok(definition::stored_form(text, site, &names)?.0)
-    }
-
-    /// The SQL from which [`DdlContext::define`] makes a stored expression anew.
-    fn sql_for(&self, site: Site, stored: &str) -> Result<String, Error> {
-        let names = definition::qualifying(&self.names());
-        definition::print(&definition::bound(&names, site, stored)?, site, &names, Purpose::Rebinding)
     }
 
     /// Makes a stored expression over a table's row ready to be evaluated.
@@ -132,28 +127,6 @@ pub(crate) fn define_columns(
         column.default = Some(text);
     }
     Ok(())
-}
-
-/// `new` is `old` with another type for the column at this position. What uses that column is bound anew.
-pub(crate) fn retype(
-    ctx: &DdlContext<'_>,
-    old: &Arc<TableDescriptor>,
-    new: &mut TableDescriptor,
-    at: usize,
-) -> Result<(), Error> {
-    if let Some(text) = &mut new.columns[at].default {
-        *text = ctx.sql_for(Site::Row(old, old.columns[at].ty), text)?;
-        define_columns(ctx, new, at..at + 1)?;
-    }
-    let shared = Arc::new(new.clone());
-    let sql =
-        |text: &str, ty| uses(old, text, at)?.then(|| ctx.sql_for(Site::Row(old, ty), text)).transpose();
-    for check in &mut new.checks {
-        if let Some(sql) = sql(&check.expr, Type::Bool)? {
-            check.expr = ctx.define(Site::Row(&shared, Type::Bool), &sql)?;
-        }
-    }
-    new.indexes.iter_mut().try_for_each(|index| define_index(ctx, &shared, index, sql))
 }
 
 /// Binds the expressions of an index anew. `sql` gives the SQL for a stored text of a type, if it is to change.

@@ -12,7 +12,7 @@ use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::writes::references::alike;
 use isochrone_types::row::Relabel;
-use isochrone_types::{Error, IntervalFields, IntervalModifier, Type};
+use isochrone_types::{Error, IntervalFields, IntervalModifier, Settings, Type};
 
 use crate::DdlContext;
 
@@ -185,14 +185,18 @@ fn keeps_values(from: Type, to: Type) -> bool {
     }
 }
 
+/// Whether the session's time zone is always UTC.
+pub(crate) fn is_utc(settings: &Settings) -> bool {
+    let zone = settings.time_zone.name();
+    UTC_NAMES.contains(&zone.strip_prefix("Etc/").unwrap_or(zone))
+}
+
 /// Whether the cast changes only the tag of a stored value, and all nodes can read the old one.
 fn keeps_bits(ctx: &DdlContext<'_>, from: Type, to: Type) -> bool {
-    let zone = ctx.settings.time_zone.name();
-    let is_utc = UTC_NAMES.contains(&zone.strip_prefix("Etc/").unwrap_or(zone));
     ctx.store().has_version(RELABELED_COLUMNS)
         && match (from, to) {
             (Type::Timestamp(a), Type::Timestamptz(b)) | (Type::Timestamptz(a), Type::Timestamp(b)) => {
-                is_utc && keeps_digits(a, b)
+                is_utc(ctx.settings) && keeps_digits(a, b)
             }
             pair => pair == (Type::Cidr, Type::Inet),
         }

@@ -83,6 +83,7 @@ impl Binder<'_> {
         if let (true, Ok(value)) = (self.is_defining(), &bound) {
             self.check_type_version(value.ty)?;
             self.note_operand(e.span, value.ty);
+            self.note_widening(e, value);
         }
         bound.map_err(|error| self.at_expr(error, e))
     }

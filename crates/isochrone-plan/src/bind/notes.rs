@@ -5,9 +5,10 @@ use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use isochrone_catalog::Names;
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_syntax::Span;
-use isochrone_syntax::ast::{Ident, ObjectName, TypeName};
+use isochrone_syntax::ast::{self, Ident, ObjectName, TypeName};
 use isochrone_syntax::name::Name;
 use isochrone_types::function::{extension_of_aggregate, extension_of_operator};
 use isochrone_types::{Category, Datum, Error, Type, upgrade};
@@ -50,6 +51,11 @@ pub(crate) struct Notes {
     /// The start and end of each column or subquery whose collation it disregards in that way.
     pub unicode_values: BTreeSet<(u32, u32)>,
     pub operands: Operands,
+    /// By their start and end: the types that strings were read as, and that numbers beside an operator were
+    /// converted to.
+    pub implied_types: BTreeMap<(u32, u32), Type>,
+    /// Likewise the expressions that are integers.
+    integers: BTreeSet<(u32, u32)>,
     /// The fields of functions' rows that have no use yet, each with the start of its alias.
     unused: BTreeMap<ColId, (u32, Address)>,
     /// The starts of the row constructors, by the address of their function.
@@ -61,6 +67,13 @@ pub(crate) struct Notes {
 
 /// The qualifier and the name of a column.
 pub(crate) type Reference = (Option<Arc<str>>, Arc<str>);
+
+/// The name of a type with its schema, and without a modifier.
+pub(crate) fn qualified_type(names: &Names, ty: Type) -> TypeName {
+    let element = ty.element().filter(|element| element.array_of() == Some(ty));
+    let (schema, name) = names.type_name(element.unwrap_or(ty));
+    TypeName { is_array: element.is_some(), ..TypeName::new(Name::qualified(schema, &name).into()) }
+}
 
 impl Notes {
     pub fn new(is_new: bool) -> RefCell<Notes> {
@@ -86,6 +99,9 @@ impl Notes {
         self.has_unicode_case |= more.has_unicode_case;
         self.unicode_values.extend(more.unicode_values);
         self.operands.extend(more.operands);
+        self.implied_types.extend(more.implied_types);
+        let read = more.strings.into_values().filter_map(|(_, at, ty)| Some(((at.start, at.end), ty?.base())));
+        self.implied_types.extend(read);
     }
 
     /// Whether the same string could be read as another value on another day.
@@ -174,12 +190,22 @@ impl Binder<'_> {
         if let Some(mut notes) = self.notes().filter(|_| operand.is_known())
             && let Some(names) = self.catalog.names()
         {
-            let element = ty.element().filter(|element| element.array_of() == Some(ty));
-            let (schema, name) = names.type_name(element.unwrap_or(ty));
-            let name = TypeName::new(Name::qualified(schema, &name).into());
-            notes
-                .list_types
-                .insert((operand.start, operand.end), TypeName { is_array: element.is_some(), ..name });
+            notes.list_types.insert((operand.start, operand.end), qualified_type(names, ty));
+        }
+    }
+
+    /// Notes the integers that an operator takes as numbers of another kind, as in `price / 2`.
+    pub(super) fn note_widening(&self, written: &ast::Expr, bound: &Expr) {
+        let Some(mut notes) = self.notes().filter(|_| written.span.is_known()) else { return };
+        let place = |e: &ast::Expr| (e.span.start, e.span.end);
+        notes.integers.extend(bound.ty.is_integer().then_some(place(written)));
+        if let (ast::ExprKind::Binary(left, _, right), Kind::Call(_, operands)) = (&written.kind, &bound.kind) {
+            for (at, operand) in [place(left), place(right)].into_iter().zip(operands) {
+                let is_wider = matches!(operand.ty, Type::Numeric(_) | Type::Float4 | Type::Float8);
+                if is_wider && notes.integers.contains(&at) {
+                    notes.implied_types.insert(at, operand.ty.base());
+                }
+            }
         }
     }
 

@@ -34,7 +34,7 @@ pub enum Purpose {
     Showing,
     /// The same for a condition, with only the brackets that it needs.
     ShowingPretty,
-    /// [`super::bind_new`], for other types of columns.
+    /// [`super::bind_new`]. Constants get no types, for which there is [`super::with_types`].
     Rebinding,
     /// A node of cluster version 2.
     Storing,

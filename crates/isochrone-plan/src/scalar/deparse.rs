@@ -33,16 +33,32 @@ pub fn shown(
     pretty: bool,
 ) -> String {
     let Some(names) = view.names() else { return String::new() };
-    let site = Site::Row(table, ty);
-    let plain = definition::shown(names, site, text).unwrap_or_else(|_| sql_of(text).to_owned());
+    let plain = definition::shown(names, Site::Row(table, ty), text).unwrap_or_else(|_| sql_of(text).to_owned());
+    checked(view, (table, ty), [text, &plain], pretty).unwrap_or(plain)
+}
+
+/// A stored expression with all its casts and the types of its constants, if it has such a form.
+pub fn explicit(view: &dyn CatalogView, table: &Arc<TableDescriptor>, text: &str, ty: Type) -> Option<String> {
+    let plain = definition::shown(view.names()?, Site::Row(table, ty), text).ok()?;
+    checked(view, (table, ty), [text, &plain], false)
+}
+
+/// The printed form of a stored text, whose syntax tree prints as `plain`, if it means the same.
+fn checked(
+    view: &dyn CatalogView,
+    (table, ty): (&Arc<TableDescriptor>, Type),
+    [text, plain]: [&str; 2],
+    pretty: bool,
+) -> Option<String> {
+    let (names, site) = (view.names()?, Site::Row(table, ty));
     let has = |word: &&str| plain.to_ascii_lowercase().contains(word);
     // The first release left these literals to be read anew by every plan.
     let timed = ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(has);
     let bind = |text: &str| Formula::unfolded(view, table, text, ty.base()).ok();
     let formula = bind(text).filter(|f| !(timed && f.settings_dependent || has(&" collate ")));
-    let printed = formula.and_then(|f| {
+    formula.and_then(|f| {
         // It must name the same objects, and have the same type.
-        deparse(view, &f, table, &plain, pretty).filter(|printed| {
+        deparse(view, &f, table, plain, pretty).filter(|printed| {
             let is_called = |oid: &u32| {
                 names.snapshot.routines.get(*oid).is_some() || names.snapshot.objects.get(*oid).is_some()
             };
@@ -55,8 +71,7 @@ pub fn shown(
             (!is_bound(text) || routines(&again) == routines(text))
                 && bind(&again).is_some_and(|again| again.expr.ty.same_base(f.expr.ty))
         })
-    });
-    printed.unwrap_or(plain)
+    })
 }
 
 /// The text of a formula that was bound from `source`. `pretty`: with fewer brackets.
