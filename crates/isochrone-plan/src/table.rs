@@ -160,8 +160,10 @@ impl TableReader {
             let absent = (is_storable(absent) && !self.covering).then(|| absent.clone())?;
             match self.relabels.iter().find(|(to, _)| *to == slot) {
                 None => Some(Column::Stored(*id, absent)),
-                Some((_, Relabel::Inet)) => None,
-                Some((_, to)) => Some(Column::Relabeled(*id, absent, *to == Relabel::Timestamptz)),
+                Some((_, to @ (Relabel::Timestamp | Relabel::Timestamptz))) => {
+                    Some(Column::Relabeled(*id, absent, *to == Relabel::Timestamptz))
+                }
+                Some(_) => None,
             }
         };
         self.absent.iter().enumerate().map(place).collect()

@@ -148,6 +148,16 @@ pub enum Relabel {
     Timestamptz,
     /// From `cidr`.
     Inet,
+    /// From `citext`.
+    Text,
+    /// From `text` or `varchar`.
+    Citext,
+    /// From `text`, `varchar` or `citext`.
+    Bpchar,
+    /// From `integer`.
+    Oid,
+    /// From `oid`.
+    Int4,
 }
 
 impl Relabel {
@@ -157,6 +167,11 @@ impl Relabel {
             Type::Timestamp(_) => Some(Relabel::Timestamp),
             Type::Timestamptz(_) => Some(Relabel::Timestamptz),
             Type::Inet => Some(Relabel::Inet),
+            Type::Text | Type::Varchar(_) => Some(Relabel::Text),
+            Type::Citext => Some(Relabel::Citext),
+            Type::Char(_) => Some(Relabel::Bpchar),
+            Type::Int4 => Some(Relabel::Int4),
+            _ if ty == Type::Oid || ty.is_reg() => Some(Relabel::Oid),
             _ => None,
         }
     }
@@ -168,6 +183,11 @@ impl Relabel {
             (Relabel::Timestamp, Datum::Timestamptz(micros)) => *value = Datum::Timestamp(*micros),
             (Relabel::Timestamptz, Datum::Timestamp(micros)) => *value = Datum::Timestamptz(*micros),
             (Relabel::Inet, Datum::Inet(address)) => address.cidr = false,
+            (Relabel::Text, Datum::Citext(text)) => *value = Datum::Text(text.clone()),
+            (Relabel::Citext, Datum::Text(text)) => *value = Datum::Citext(text.clone()),
+            (Relabel::Bpchar, Datum::Text(text) | Datum::Citext(text)) => *value = Datum::Bpchar(text.clone()),
+            (Relabel::Oid, Datum::Int4(number)) => *value = Datum::Oid(number.cast_unsigned()),
+            (Relabel::Int4, Datum::Oid(oid)) => *value = Datum::Int4(oid.cast_signed()),
             _ => {}
         }
     }

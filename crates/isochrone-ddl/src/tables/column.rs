@@ -445,6 +445,7 @@ async fn set_type(
             // Checks that wait hold keys of the old type.
             ctx.state.deferred.refuse("ALTER TABLE", table, true)?;
         }
+        change.verify(ctx, table).await?;
         change.apply(&mut next.columns[at]);
         ctx.put_table(next)?;
     } else {
@@ -471,8 +472,8 @@ async fn verify_constraints(
         }
     }
     let keeps_equality = match in_place {
-        Some(change) if change.keeps_collation && change.is_alike => return Ok(()),
-        Some(change) => change.keeps_collation,
+        Some(change) if change.keeps_order && change.is_alike => return Ok(()),
+        Some(change) => change.keeps_order,
         None => false,
     };
     let mut keys: Vec<_> = ctx

@@ -8,16 +8,20 @@ use std::sync::Arc;
 use isochrone_base::version::RELABELED_COLUMNS;
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{ColumnDescriptor, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::writes::references::alike;
 use isochrone_types::row::Relabel;
-use isochrone_types::{Error, IntervalFields, IntervalModifier, Settings, Type};
+use isochrone_types::{CastContext, Datum, Error, IntervalFields, IntervalModifier, Settings, Type, cast};
 
 use crate::DdlContext;
+use crate::bulk::rewrite::{Reader, decoder_of};
 
 /// The digits behind the seconds' point of a type that names none.
 const SECOND_DIGITS: u8 = 6;
+/// So many characters of four bytes always fit a `citext`.
+const CITEXT_CHARACTERS: u64 = 1 << 18;
 /// The names of the time zones that are always UTC, without `Etc/`.
 const UTC_NAMES: [&str; 11] =
     ["UTC", "UCT", "GMT", "GMT0", "GMT+0", "GMT-0", "Greenwich", "Universal", "Zulu", "UTC0", "<+00>-00"];
@@ -29,9 +33,11 @@ pub(crate) struct InPlace {
     relabel: Option<Relabel>,
     /// The same operators and functions apply to both types.
     pub is_alike: bool,
-    /// Texts are ordered, and change their case, as before.
-    pub keeps_collation: bool,
+    /// Values have the same keys, and texts change their case as before.
+    pub keeps_order: bool,
     has_domain: bool,
+    /// A value may be too long for `citext`, which has a bound of its own.
+    may_be_too_long: bool,
 }
 
 impl InPlace {
@@ -45,7 +51,7 @@ impl InPlace {
     ) -> Result<Option<InPlace>, Error> {
         let (old, new) = (&table.columns[at], &next.columns[at]);
         let Some(types) = value.conversions_of(at) else { return Ok(None) };
-        let (mut from, mut is_relabeled) = (old.ty, false);
+        let (mut from, mut is_relabeled, mut keeps_keys, mut may_be_too_long) = (old.ty, false, true, false);
         for to in types {
             if to.has_domain() {
                 if to != old.declared() && is_constrained(ctx, to) {
@@ -57,8 +63,15 @@ impl InPlace {
                     return Ok(None);
                 }
                 is_relabeled = true;
+                keeps_keys &= matches!(to, Type::Timestamp(_) | Type::Timestamptz(_) | Type::Inet);
+                may_be_too_long |= to == Type::Citext
+                    && !matches!(from, Type::Varchar(Some(length)) if u64::from(length) <= CITEXT_CHARACTERS);
             }
             from = to;
+        }
+        // A concurrent change reads no rows under its lock.
+        if may_be_too_long && ctx.state.rehearsal.is_some() {
+            return Ok(None);
         }
         let catalog = ctx.catalog();
         let effect = |c: &Option<Collation>| {
@@ -68,7 +81,8 @@ impl InPlace {
             at,
             relabel: Relabel::to(new.ty).filter(|_| is_relabeled),
             is_alike: alike(old.ty, new.ty),
-            keeps_collation: effect(&old.collation) == effect(&new.collation),
+            may_be_too_long,
+            keeps_order: keeps_keys && effect(&old.collation) == effect(&new.collation),
             has_domain: old.domain != new.domain,
         };
         for index in next.named_indexes() {
@@ -77,6 +91,23 @@ impl InPlace {
             }
         }
         Ok(Some(change))
+    }
+
+    /// 54000 if a value of the locked table, as it was, does not fit the new type.
+    pub async fn verify(&self, ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>) -> Result<(), Error> {
+        if !self.may_be_too_long {
+            return Ok(());
+        }
+        let (decoder, mut row) = (decoder_of(table, [self.at])?, vec![Datum::Null; table.columns.len()]);
+        let mut reader = Reader::new(ctx, table).await?;
+        while let Some(rows) = reader.next_stored(ctx, BATCH_ROWS).await? {
+            for (key, value) in &rows {
+                decoder.decode_into(key, value, &mut row)?;
+                let (text, from) = (row[self.at].clone(), &table.columns[self.at].ty);
+                cast(text, from, &Type::Citext, CastContext::Assignment, ctx.settings)?;
+            }
+        }
+        Ok(())
     }
 
     /// Completes the descriptor of the column.
@@ -94,7 +125,7 @@ impl InPlace {
         next: &Arc<TableDescriptor>,
         text: &str,
     ) -> Result<bool, Error> {
-        let is_equivalent = self.is_alike && self.keeps_collation;
+        let is_equivalent = self.is_alike && self.keeps_order;
         if is_equivalent && !self.has_domain {
             return Ok(true);
         }
@@ -104,7 +135,7 @@ impl InPlace {
             || !formula.expr.depth().run(|| reads_value(&formula.expr, self.at)))
     }
 
-    /// Keys have no tags, and their encoding is the same for both types. Included columns have tags.
+    /// Keys have no tags, but may have another encoding. Included columns have tags.
     fn keeps_entries(
         &self,
         ctx: &DdlContext<'_>,
@@ -112,7 +143,7 @@ impl InPlace {
         index: &IndexDescriptor,
     ) -> Result<bool, Error> {
         let id = next.columns[self.at].id;
-        if !self.keeps_collation && index.columns.iter().any(|key| key.0 == id)
+        if !self.keeps_order && index.columns.iter().any(|key| key.0 == id)
             || self.relabel.is_some() && index.stores(id)
         {
             return Ok(false);
@@ -167,10 +198,13 @@ fn resolution(modifier: Option<IntervalModifier>) -> u8 {
     }
 }
 
+fn is_oid(ty: Type) -> bool {
+    ty == Type::Oid || ty.is_reg()
+}
+
 /// Whether the cast gives every value back as it is.
 fn keeps_values(from: Type, to: Type) -> bool {
     use Type::*;
-    let is_oid = |ty: Type| ty == Oid || ty.is_reg();
     match (from, to) {
         _ if to == from || to == from.base() => true,
         (Varchar(_) | Text, Text | Varchar(None)) | (Bit(_), Varbit(None)) => true,
@@ -198,6 +232,10 @@ fn keeps_bits(ctx: &DdlContext<'_>, from: Type, to: Type) -> bool {
             (Type::Timestamp(a), Type::Timestamptz(b)) | (Type::Timestamptz(a), Type::Timestamp(b)) => {
                 is_utc(ctx.settings) && keeps_digits(a, b)
             }
-            pair => pair == (Type::Cidr, Type::Inet),
+            (Type::Cidr, Type::Inet)
+            | (Type::Text | Type::Varchar(_), Type::Citext | Type::Char(None))
+            | (Type::Citext, Type::Text | Type::Varchar(None) | Type::Char(None)) => true,
+            (Type::Int4, other) | (other, Type::Int4) => is_oid(other),
+            _ => false,
         }
 }
