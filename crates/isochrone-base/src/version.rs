@@ -131,6 +131,8 @@ pub const RELABELED_COLUMNS: u32 = 4;
 pub const OPAQUE_ROW_IDS: u32 = 4;
 /// A job rewrites a table beside its writers.
 pub const ONLINE_REWRITES: u32 = 4;
+/// Statements pass the gate of a parent, so a table gains a child beside its readers and writers.
+pub const PARENT_GATES: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -7,9 +7,14 @@
 //!        bound and those of its ancestors.
 //!   HI3  A partition has a clone of each valid index, foreign key and row trigger of its parent. A unique
 //!        index contains the partition key, so equal keys meet in one partition.
-//!   HI4  A table gains or loses a child only under its ACCESS EXCLUSIVE lock, at all gateways. The same lock
-//!        is taken on each table whose permitted rows change: the child, the default partition beside it,
-//!        and their descendants. So a lock on a table keeps both its children and its constraint as planned.
+//!   HI4  A table's parents and permitted rows change only under its ACCESS EXCLUSIVE lock, at all gateways.
+//!        That concerns a child, the default partition beside it, and their descendants. A partitioned table
+//!        loses a partition only under that lock too. A writer that has routed a row with older bounds
+//!        checks it against those that its partition has once it is locked.
+//!   HI5  Once a table has gained a child, no statement begins without it at any gateway. The commit holds
+//!        the table's ACCESS EXCLUSIVE lock, or else its gate and those of its ancestors.
+//!   HI6  A SERIALIZABLE transaction that has scanned a table without a new child commits its writes before
+//!        the child is added, or only if nobody has written to the child since its snapshot.
 
 mod partition_map;
 mod tree;

@@ -40,6 +40,9 @@ pub use txn::TxnLocks;
 /// The longest wait for a table lock without `lock_timeout`, where no wait graph ends deadlocks.
 pub const TABLE_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// Marks the oid of a [`Relation::gate`]. No object has an oid with this bit.
+const GATE: u32 = 1 << 31;
+
 /// A transaction, as the lock table names it.
 pub type Owner = u64;
 
@@ -64,6 +67,12 @@ impl Relation {
     /// Stands for a database's journal. Only [`crate::journal::enrol`] locks it, and no view shows that.
     pub(crate) fn journal(database: u32) -> Relation {
         Relation { database, oid: 0 }
+    }
+
+    /// Stands for the list of a parent's children. Only commits hold it: one that adds a child exclusively
+    /// (HI5), and one that relies on the list in a weak mode (HI6). No view shows that.
+    pub fn gate(self) -> Relation {
+        Relation { oid: self.oid | GATE, ..self }
     }
 
     /// Whether two relations of one number may be the same.
@@ -385,6 +394,7 @@ impl TableLocks {
             .values()
             .flat_map(|q| q.list_holders().chain(q.list_waiters()))
             .filter(|e| e.relation != Relation::journal(e.relation.database))
+            .filter(|e| e.relation.database == 0 || e.relation.oid & GATE == 0)
             .collect()
     }
 

@@ -115,7 +115,7 @@ pub struct MemberUses {
     scans: Vec<Arc<Selection>>,
     /// The oids of those that it may change. Each is locked before its first write at the latest.
     pub written: BTreeSet<u32>,
-    /// The partitioned tables whose bounds it counts on. They are locked before it runs (HI4).
+    /// The partitioned tables whose bounds it counts on. They are locked before it runs (HI4, HI5).
     pub(crate) levels: Vec<u32>,
 }
 
@@ -124,6 +124,11 @@ impl MemberUses {
     pub fn all(&self) -> impl Iterator<Item = u32> {
         let read = self.scans.iter().flat_map(|scan| &scan.tables).map(|table| table.oid);
         read.chain(self.written.iter().copied())
+    }
+
+    /// The oids of the tables that it may scan together with their members, some of them repeated.
+    pub fn scanned_roots(&self) -> impl Iterator<Item = u32> {
+        self.scans.iter().map(|scan| scan.root)
     }
 
     /// Adds the partitions of the tables that checks of foreign keys read.

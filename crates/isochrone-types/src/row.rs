@@ -185,7 +185,9 @@ impl Relabel {
             (Relabel::Inet, Datum::Inet(address)) => address.cidr = false,
             (Relabel::Text, Datum::Citext(text)) => *value = Datum::Text(text.clone()),
             (Relabel::Citext, Datum::Text(text)) => *value = Datum::Citext(text.clone()),
-            (Relabel::Bpchar, Datum::Text(text) | Datum::Citext(text)) => *value = Datum::Bpchar(text.clone()),
+            (Relabel::Bpchar, Datum::Text(text) | Datum::Citext(text)) => {
+                *value = Datum::Bpchar(text.clone())
+            }
             (Relabel::Oid, Datum::Int4(number)) => *value = Datum::Oid(number.cast_unsigned()),
             (Relabel::Int4, Datum::Oid(oid)) => *value = Datum::Int4(oid.cast_signed()),
             _ => {}

@@ -322,6 +322,7 @@ impl DdlContext<'_> {
 
     /// Before COMMIT: locks the version key, and raises the version (OV2).
     pub async fn raise_version(&mut self) -> Result<(), Error> {
+        self.close_gates().await?;
         if let Some((key, lock)) = self.state.own_role.take() {
             self.txn.queue_for(&key, lock).await.map_err(kv_error)?;
         }

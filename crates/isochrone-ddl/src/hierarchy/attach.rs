@@ -1,7 +1,7 @@
 //! ATTACH PARTITION and DETACH PARTITION. Neither moves a row to another table.
 //!
-//! The new partition is checked and indexed while its parent is still in use. Only then does the statement
-//! take the parent's exclusive lock (HI4), and others pass while it waits for that.
+//! The parent stays in use during ATTACH (ADR 54). The default partition is locked last (HI4), when the new
+//! one has been checked and indexed.
 
 use isochrone_base::keyspace::table_range;
 use isochrone_catalog::descriptor::ForeignKeyDescriptor;
@@ -64,7 +64,7 @@ pub(crate) async fn attach(
         return Err(Error::unsupported("a partition that a foreign key of its parent refers to"));
     }
     inherit::check_fit(ctx, &child, parent)?;
-    add_partition(ctx, parent.oid, child.oid, bound).await
+    add_partition(ctx, parent.oid, child.oid, bound, false).await
 }
 
 /// Makes a locked table with the right columns and checks a partition of a reserved parent.
@@ -73,6 +73,7 @@ pub(super) async fn add_partition(
     parent: u32,
     child: u32,
     bound: &PartitionBound,
+    is_new: bool,
 ) -> Result<(), Error> {
     let (parent, name) = (ctx.table(parent)?, ctx.table(child)?.name.clone());
     let bound = keys::bound(ctx, &parent, &name, bound).await?;
@@ -97,7 +98,11 @@ pub(super) async fn add_partition(
     for key in &parent.foreign_keys {
         clones::hand_down_foreign_key(ctx, parent.oid, key, vec![child]).await?;
     }
-    ctx.lock_parent_yielding(parent.oid).await?;
+    // As in PostgreSQL, CREATE TABLE .. PARTITION OF keeps all others away from the parent.
+    match is_new {
+        true => ctx.lock_parent_yielding(parent.oid).await?,
+        false => ctx.share_parent(parent.oid).await?,
+    }
     match default {
         Some(default) => verify_rows(ctx, default, &|rows| rows.avoid(&new)).await,
         None => Ok(()),

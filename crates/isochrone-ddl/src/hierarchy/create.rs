@@ -212,9 +212,9 @@ impl<'a> Lineage<'a> {
                 clones::inherit_check(ctx, parent, check, oid, false).await?;
             }
             if let Some((_, bound)) = &self.create.partition_of {
-                return attach::add_partition(ctx, parent.oid, oid, bound).await;
+                return attach::add_partition(ctx, parent.oid, oid, bound, true).await;
             }
-            ctx.lock_parent(parent.oid).await?;
+            ctx.share_parent(parent.oid).await?;
             let inherited = table.columns.iter().filter(|c| !c.hidden && !self.own_columns.contains(&c.name));
             ctx.edit_table(oid, |next| {
                 next.inheritance.parents.push(parent.oid);

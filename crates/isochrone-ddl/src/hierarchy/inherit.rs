@@ -70,7 +70,7 @@ pub(crate) async fn add_parent(ctx: &mut DdlContext<'_>, child: &Table, name: &N
     check_parent(&parent, child.inheritance.parents.contains(&parent.oid))?;
     ctx.check_persistence(&parent, ctx.is_temporary(child.oid))?;
     ctx.reserve_parent(parent.oid).await?;
-    ctx.lock_parent_yielding(parent.oid).await?;
+    ctx.share_parent(parent.oid).await?;
     ctx.lock_subtree(child.oid, Mode::AccessExclusive).await?;
     ctx.check_new_parent(child, &parent)?;
     check_fit(ctx, child, &parent)?;
@@ -83,7 +83,7 @@ pub(crate) async fn remove_parent(ctx: &mut DdlContext<'_>, child: &Table, name:
     let parent = ctx.named(name)?;
     check_child(child, &parent)?;
     ctx.reserve_parent(parent.oid).await?;
-    ctx.lock_parent_yielding(parent.oid).await?;
+    ctx.share_parent(parent.oid).await?;
     ctx.lock(child.oid).await?;
     unlink(ctx, child, parent.oid)
 }

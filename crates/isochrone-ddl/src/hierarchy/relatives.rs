@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::version::SCHEMA_FEATURES;
+use isochrone_base::version::{PARENT_GATES, SCHEMA_FEATURES};
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::hierarchy::DEPTH_MAX;
+use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::{self, Site};
 use isochrone_plan::scalar::deparse;
+use isochrone_sched::Wait;
 use isochrone_syntax::ast::ObjectKind;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
@@ -139,6 +141,10 @@ impl DdlContext<'_> {
     /// Keeps all others away from a table whose children change, and from its default partition (HI4).
     pub(crate) async fn lock_parent(&mut self, oid: u32) -> Result<(), Error> {
         self.lock(oid).await?;
+        self.lock_default(oid).await
+    }
+
+    async fn lock_default(&mut self, oid: u32) -> Result<(), Error> {
         let default = self.catalog().partition_map(oid).and_then(|map| map.default);
         match default {
             Some(default) => self.lock_subtree(default, Mode::AccessExclusive).await,
@@ -146,7 +152,7 @@ impl DdlContext<'_> {
         }
     }
 
-    /// The same where PostgreSQL lets the parent's readers and writers go on. They pass while it waits.
+    /// The same, but others pass while it waits for the parent.
     pub(super) async fn lock_parent_yielding(&mut self, oid: u32) -> Result<(), Error> {
         let was_yielding = self.locks.is_yielding();
         self.locks.yield_to_traffic(self.db);
@@ -156,6 +162,48 @@ impl DdlContext<'_> {
         }
         locked?;
         self.lock_parent(oid).await
+    }
+
+    /// Lets the readers and writers of a reserved parent go on while its children change. They are kept out
+    /// only at COMMIT (HI5). Nodes of earlier releases know no gates, and need the exclusive lock now.
+    pub(super) async fn share_parent(&mut self, oid: u32) -> Result<(), Error> {
+        match self.store().has_version(PARENT_GATES) {
+            true => self.lock_default(oid).await,
+            false => self.lock_parent_yielding(oid).await,
+        }
+    }
+
+    /// At COMMIT: makes new statements wait until their gateway knows the children that tables gain (HI5).
+    pub(crate) async fn close_gates(&mut self) -> Result<(), Error> {
+        let (Some(base), Some(overlay)) = (&self.state.base, &self.state.overlay) else { return Ok(()) };
+        let (before, mut open) = (base.of(self.database.oid), BTreeSet::new());
+        for change in Delta::written(base, overlay).0.iter().filter(|c| c.database == before.database) {
+            let Some(Item::Table(child)) = &change.after else { continue };
+            let had =
+                before.table_by_oid(child.oid).map_or(&[][..], |old| &old.table.inheritance.parents[..]);
+            open.extend(child.inheritance.parents.iter().copied().filter(|parent| !had.contains(parent)));
+        }
+        let (mut seen, mut wanted) = (BTreeSet::new(), BTreeSet::new());
+        while let Some(oid) = open.pop_first() {
+            let Some(entry) = before.table_by_oid(oid).filter(|_| seen.insert(oid)) else { continue };
+            let relation = self.relation(oid);
+            if self.locks.holds_in(relation, Mode::AccessExclusive) {
+                continue;
+            }
+            if entry.table.is_partitioned() || before.has_children(oid) {
+                wanted.insert(relation.gate());
+                open.extend(entry.table.inheritance.parents.iter().copied());
+            } else {
+                // The plans for a table without children pass no gate.
+                wanted.insert(relation);
+            }
+        }
+        for relation in wanted {
+            let _wait = self.activity.waits_for(Wait::Table);
+            self.locks.yield_to_traffic(self.db);
+            self.locks.acquire(self.db, relation, Mode::AccessExclusive, self.lock_wait).await?;
+        }
+        Ok(())
     }
 
     /// Refuses a new parent that would close a circle, or make a hierarchy too deep (HI1).

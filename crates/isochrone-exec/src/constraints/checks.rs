@@ -164,6 +164,24 @@ impl<'a> Checker<'a> {
 
     /// The keys that the parent lacks. It has the others at commit (FK2).
     async fn hold_parents(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
+        let mut missing = self.hold_keys(link, keys).await?;
+        let locks = self.locks.as_ref().filter(|_| !missing.is_empty());
+        let Some(newer) = locks.and_then(|locks| locks.with_new_partitions(link)).map(Box::new) else {
+            return Ok(missing);
+        };
+        // Some may be in a partition that was attached meanwhile.
+        let mut moved = BTreeSet::new();
+        for values in std::mem::take(&mut missing) {
+            let stays = newer.partition(&values)?.map(|t| t.oid) == link.partition(&values)?.map(|t| t.oid);
+            let keys = if stays { &mut missing } else { &mut moved };
+            keys.insert(values);
+        }
+        missing.append(&mut Box::pin(self.hold_keys(&newer, moved)).await?);
+        Ok(missing)
+    }
+
+    /// The same among the partitions that the link knows.
+    async fn hold_keys(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
         let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
         while keys.len() > 0 {
             self.txn.begin_statement();

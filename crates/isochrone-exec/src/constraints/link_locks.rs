@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_gateway::database::Database;
 use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
@@ -46,7 +47,24 @@ impl LinkLocks<'_> {
         Ok(())
     }
 
-    /// Locks a member of a hierarchy, whose parent is locked (HI4). Gives its new definition, if it has one.
+    /// The newest catalog of the session's database that its gateway has.
+    pub(crate) fn committed(&self) -> Arc<CatalogSnapshot> {
+        self.db.catalog().current().of(self.database)
+    }
+
+    /// The link with the partitions that others have attached to its parent since it was made, if any.
+    pub(crate) fn with_new_partitions(&self, link: &Link) -> Option<Link> {
+        let (planned, committed) = (link.partitions.as_ref()?, self.committed());
+        let [then, now] =
+            [planned, &committed].map(|c| c.table_by_oid(link.parent.oid).map(|e| e.table.version));
+        (now > then).then(|| {
+            let mut newer = link.clone();
+            newer.partitions = Some(committed);
+            newer
+        })
+    }
+
+    /// Locks a member of a hierarchy (HI4). Gives its new definition, if it has one.
     pub(crate) async fn lock_partition(
         &mut self,
         known: &TableDescriptor,
@@ -55,14 +73,14 @@ impl LinkLocks<'_> {
     ) -> Result<Option<Arc<TableDescriptor>>, Error> {
         self.acquire(known.oid, mode, activity).await?;
         self.db.settle().await?;
-        let catalog = self.db.catalog().current().of(self.database);
+        let catalog = self.committed();
         let committed = catalog.table_by_oid(known.oid).map(|entry| &entry.table);
         Ok(committed.filter(|table| table.version > known.version).cloned())
     }
 
     /// Whether others have made a foreign key refer to a locked table since a statement was planned (FK4).
-    pub(crate) fn has_new_references(&self, oid: u32, planned: &isochrone_catalog::CatalogSnapshot) -> bool {
-        let committed = self.db.catalog().current().of(self.database);
+    pub(crate) fn has_new_references(&self, oid: u32, planned: &CatalogSnapshot) -> bool {
+        let committed = self.committed();
         let is_known = |key: u32| planned.referring(oid).any(|(_, known)| known.oid == key);
         // A transaction that has dropped one itself holds a strong lock.
         !self.locks.holds_at_least(Relation { database: self.database, oid }, Mode::Share)
@@ -80,7 +98,7 @@ impl LinkLocks<'_> {
             self.acquire(oid, Mode::RowShare, activity).await?;
         }
         self.db.settle().await?;
-        let catalog = self.db.catalog().current().of(self.database);
+        let catalog = self.committed();
         // What the transaction itself has made or changed is newer than anything that is committed.
         let newest = |known: &Arc<TableDescriptor>| {
             let committed = catalog.table_by_oid(known.oid).map(|entry| &entry.table);

@@ -100,7 +100,8 @@ impl Notes {
         self.unicode_values.extend(more.unicode_values);
         self.operands.extend(more.operands);
         self.implied_types.extend(more.implied_types);
-        let read = more.strings.into_values().filter_map(|(_, at, ty)| Some(((at.start, at.end), ty?.base())));
+        let read =
+            more.strings.into_values().filter_map(|(_, at, ty)| Some(((at.start, at.end), ty?.base())));
         self.implied_types.extend(read);
     }
 
@@ -199,7 +200,8 @@ impl Binder<'_> {
         let Some(mut notes) = self.notes().filter(|_| written.span.is_known()) else { return };
         let place = |e: &ast::Expr| (e.span.start, e.span.end);
         notes.integers.extend(bound.ty.is_integer().then_some(place(written)));
-        if let (ast::ExprKind::Binary(left, _, right), Kind::Call(_, operands)) = (&written.kind, &bound.kind) {
+        if let (ast::ExprKind::Binary(left, _, right), Kind::Call(_, operands)) = (&written.kind, &bound.kind)
+        {
             for (at, operand) in [place(left), place(right)].into_iter().zip(operands) {
                 let is_wider = matches!(operand.ty, Type::Numeric(_) | Type::Float4 | Type::Float8);
                 if is_wider && notes.integers.contains(&at) {

@@ -12,6 +12,7 @@ use isochrone_catalog::bound::objects_in;
 use isochrone_catalog::descriptor::{CheckDescriptor, ForeignKeyDescriptor, ROW_ID, TableDescriptor};
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::{Event, Timing};
+use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
 use isochrone_syntax::compile;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, Settings, SqlState};
@@ -55,9 +56,21 @@ pub struct Member {
     /// Where it has each column of the root. It can lack only the row id.
     positions: Vec<Option<usize>>,
     derived_row_id: fn(&[u8]) -> Datum,
+    /// Its constraint, if DDL may have narrowed that since the statement's routes were planned.
+    bound: Option<PartitionCheck>,
 }
 
 impl Member {
+    /// Fails with 40001 if a new row belongs to a partition that was attached since planning (HI4).
+    pub fn check_bound(&self, row: &[Datum], settings: &Settings) -> Result<(), Error> {
+        match &self.bound {
+            Some(bound) if !bound.admits(row, settings)? => {
+                Err(Members::changed_meanwhile(&self.writer.table))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Its positions of these columns of the root.
     pub fn positions_of(&self, columns: &[usize]) -> Vec<usize> {
         columns.iter().filter_map(|at| self.positions[*at]).collect()
@@ -147,11 +160,11 @@ impl Members {
     }
 
     /// The plan for a member that DDL changed before the statement locked it. Fails with 40001 if the
-    /// change concerns the rest of the statement's plan.
+    /// change concerns the rest of the statement's plan. `committed` is a catalog that has the change.
     pub fn replan(
         &self,
         planned: &Member,
-        new: &Arc<TableDescriptor>,
+        (new, committed): (&Arc<TableDescriptor>, Arc<CatalogSnapshot>),
         view: &dyn CatalogView,
         settings: &Settings,
     ) -> Result<Arc<Member>, Error> {
@@ -174,6 +187,10 @@ impl Members {
                 let plan = planned.plan_of(check, &new).ok_or_else(|| Members::changed_meanwhile(&new))?;
                 member.checks.insert(at, plan);
             }
+        }
+        if let Some(names) = view.names() {
+            let present = SessionView::detached(&Names { snapshot: committed, ..names.clone() });
+            member.bound = PartitionCheck::of(&present, &member.writer.table)?;
         }
         Ok(Arc::new(member))
     }
@@ -311,6 +328,7 @@ impl Planner<'_, '_> {
         let share = |check| MemberCheck(Arc::new(Tree::new(self.binder.depth, || check)));
         let checks = checks.into_iter().map(share).collect();
         Ok(Member {
+            bound: None,
             writer,
             checks,
             row_id,

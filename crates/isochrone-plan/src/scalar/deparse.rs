@@ -33,12 +33,18 @@ pub fn shown(
     pretty: bool,
 ) -> String {
     let Some(names) = view.names() else { return String::new() };
-    let plain = definition::shown(names, Site::Row(table, ty), text).unwrap_or_else(|_| sql_of(text).to_owned());
+    let plain =
+        definition::shown(names, Site::Row(table, ty), text).unwrap_or_else(|_| sql_of(text).to_owned());
     checked(view, (table, ty), [text, &plain], pretty).unwrap_or(plain)
 }
 
 /// A stored expression with all its casts and the types of its constants, if it has such a form.
-pub fn explicit(view: &dyn CatalogView, table: &Arc<TableDescriptor>, text: &str, ty: Type) -> Option<String> {
+pub fn explicit(
+    view: &dyn CatalogView,
+    table: &Arc<TableDescriptor>,
+    text: &str,
+    ty: Type,
+) -> Option<String> {
     let plain = definition::shown(view.names()?, Site::Row(table, ty), text).ok()?;
     checked(view, (table, ty), [text, &plain], false)
 }

@@ -84,6 +84,10 @@ impl Session {
             let stores_progress = is_claimed && txn.kv.mark().writes > 0;
             cancel.guard_always(Box::pin(origins::attach(origin, stores_progress, &mut *txn.kv))).await?;
         }
+        if self.txn.active().is_some_and(|txn| !txn.scanned_parents.is_empty()) {
+            let wait_max = self.ctx.table_lock_wait(&self.settings);
+            cancel.guard_always(Box::pin(self.txn.validate_new_children(wait_max))).await?;
+        }
         // After the triggers and cursors, so that no code of the client runs under the lock (CL2).
         if self.txn.has_changed_catalog() {
             let work: BoxFuture<'_, _> = Box::pin(with_ddl(self, Job::RaiseVersion));

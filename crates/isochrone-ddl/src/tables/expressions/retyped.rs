@@ -75,7 +75,12 @@ impl Retype<'_, '_> {
     }
 
     fn typed(&self, sql: &str, ty: Type, follows: &dyn Fn(Comparison<'_>) -> bool) -> Result<String, Error> {
-        definition::with_types(&definition::qualifying(&self.ctx.names()), Site::Row(self.old, ty), sql, follows)
+        definition::with_types(
+            &definition::qualifying(&self.ctx.names()),
+            Site::Row(self.old, ty),
+            sql,
+            follows,
+        )
     }
 
     /// The SQL of a check or a part of an index: PostgreSQL's, unless only a looser one passes the test.
@@ -101,10 +106,14 @@ impl Retype<'_, '_> {
     /// Whether a comparison says the same if its string is read as the new type.
     fn keeps_result(&self, comparison: &Comparison<'_>) -> bool {
         let is_same_scale = is_utc(self.ctx.settings)
-            && [self.old_type(), self.to].iter().all(|ty| matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_)));
+            && [self.old_type(), self.to]
+                .iter()
+                .all(|ty| matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_)));
         comparison.column == self.old.columns[self.at].name
             && (is_same_scale
-                || !comparison.orders && has_one_text(self.old_type()) && self.reads_alike(comparison.literal))
+                || !comparison.orders
+                    && has_one_text(self.old_type())
+                    && self.reads_alike(comparison.literal))
     }
 
     /// Whether both types read a string as values with the same text.
@@ -127,7 +136,8 @@ impl Retype<'_, '_> {
             let assigned = self.ctx.formula(&shared, &bound, Yields::Column(&column));
             if !assigned.is_err_and(|error| error.sqlstate == SqlState::DATATYPE_MISMATCH) {
                 sql = exact;
-            } else if !parse_stored_expression(&sql)?.as_string().is_some_and(|s| self.keeps_value(s, using)) {
+            } else if !parse_stored_expression(&sql)?.as_string().is_some_and(|s| self.keeps_value(s, using))
+            {
                 let is_generated = column.generated == Generated::Stored;
                 let message = format!(
                     "{} for column \"{}\" cannot be cast automatically to type {}",

@@ -115,7 +115,8 @@ impl<'p> Writer<'p> {
         if let (_, Some(mut locks)) = x.txn.with_locks() {
             let (planned, mode) = (member.writer.table.clone(), Mode::RowExclusive);
             if let Some(newer) = Box::pin(locks.lock_partition(&planned, mode, x.activity)).await? {
-                member = self.members.replan(&member, &newer, x.catalog, x.eval.settings)?;
+                member =
+                    self.members.replan(&member, (&newer, locks.committed()), x.catalog, x.eval.settings)?;
             }
             let names = x.catalog.names().filter(|_| self.is_upsert);
             if names.is_some_and(|names| locks.has_new_references(oid, &names.snapshot)) {
@@ -143,6 +144,7 @@ impl<'p> Writer<'p> {
             Box::pin(new.check(checks, is_policy, self.members, x)).await?;
         }
         Change { writer, event: Event::Insert, set: &[] }.check(&member.checks, &mut new.row, x).await?;
+        member.check_bound(&new.row, x.eval.settings)?;
         Ok(Found { key: writer.rows.key(&new.row)?, ..new })
     }
 

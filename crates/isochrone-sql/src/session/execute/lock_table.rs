@@ -85,8 +85,13 @@ pub(crate) async fn lock_relations(
             session.txn.lock(oid, mode, wait_max).await?;
         }
     }
+    let behind_gates = planned.parents.as_ref().filter(|parents| session.txn.has_closed_gate(parents));
+    if let Some(parents) = behind_gates {
+        let wait_max = session.ctx.table_lock_wait(&session.settings);
+        Box::pin(session.txn.pass_gates(parents, wait_max)).await?;
+    }
     if !reads_older_tables(session, planned) {
-        return Ok(session.txn.locks().mark() > before);
+        return Ok(behind_gates.is_some() || session.txn.locks().mark() > before);
     }
     let catalog = session.txn.catalog();
     let tells_rewrites = session.ctx.db.store().has_version(CONCURRENCY);

@@ -35,6 +35,7 @@ use super::plan::table_times::{self, TableTime};
 use super::plan::variants::Variants;
 use super::portal::PortalState;
 use super::transaction::older_snapshot::changed_after_snapshot;
+use super::transaction::parents::Parents;
 use super::{AsOf, Portal, Prepared, Session};
 
 /// A scan may pass over each of the transaction's later writes, so a cursor reads one row ahead for so many of them.
@@ -50,6 +51,8 @@ pub struct Planned {
     pub writes: Option<u32>,
     /// The relations that it uses, each with the mode of its lock.
     pub(crate) locks: Vec<(u32, Mode)>,
+    /// Those of them that have children or partitions.
+    pub(crate) parents: Option<Parents>,
     /// The last change of one of its tables by DDL. Later snapshots need no look at each of them.
     pub(crate) valid_from: isochrone_base::Timestamp,
     /// The time that its transaction must read.
@@ -123,6 +126,7 @@ pub fn make_plan(
     let valid_from = entries.map(|entry| entry.valid_from).max().unwrap_or(isochrone_base::Timestamp::MIN);
     Ok(Arc::new(Planned {
         valid_from,
+        parents: Parents::of(&plan, view.snapshot()),
         plan,
         writes,
         locks,
@@ -200,6 +204,9 @@ impl Session {
         let txn = self.transaction();
         txn.kv.set_lock_wait_max(lock_wait);
         let read_ts = txn.kv.read_ts();
+        if let Some(parents) = planned.parents.as_ref().filter(|_| txn.isolation == Isolation::Serializable) {
+            txn.scanned_parents.note(planned, parents, read_ts);
+        }
         let are_settled = planned.valid_from <= read_ts && txn.ddl.fresh.is_empty();
         for oid in if are_settled { &[] } else { planned.tables() } {
             let Some(entry) = snapshot.table_by_oid(*oid) else { continue };

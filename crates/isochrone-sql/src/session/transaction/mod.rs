@@ -11,6 +11,7 @@ pub(crate) mod conflicts;
 pub(crate) mod locks;
 mod modes;
 pub(crate) mod older_snapshot;
+pub(crate) mod parents;
 mod past;
 pub(crate) mod savepoints;
 mod snapshot;
@@ -34,6 +35,7 @@ use isochrone_types::{Error, SqlState};
 
 use self::commit::run_actions;
 use self::older_snapshot::OlderSnapshot;
+use self::parents::ScannedParents;
 use self::past::PastReads;
 use self::savepoints::Save;
 use super::AsOf;
@@ -83,6 +85,7 @@ pub(crate) struct ActiveTxn {
     losses: u64,
     pub ddl: DdlState,
     pub older: OlderSnapshot,
+    pub scanned_parents: ScannedParents,
     /// R24: how long it waited for the clock.
     pub waits: Option<ClockWaits>,
     committed: kv::Committed,
@@ -212,6 +215,7 @@ impl Transaction {
             losses,
             ddl: DdlState { isolation, temporary: self.temporary.clone(), ..DdlState::default() },
             older: OlderSnapshot::default(),
+            scanned_parents: ScannedParents::default(),
             waits,
             committed,
             fixed,
