@@ -8,6 +8,7 @@ use crate::backend::Canceller;
 struct Entry {
     secret: u32,
     cancel: Canceller,
+    terminate: Canceller,
 }
 
 /// The table of one server. Locked for single operations, at login, logout and cancel only.
@@ -32,8 +33,9 @@ impl CancelKeys {
         process_id: i32,
         secret: u32,
         cancel: Canceller,
+        terminate: Canceller,
     ) -> Registration {
-        self.lock().insert(process_id, Entry { secret, cancel });
+        self.lock().insert(process_id, Entry { secret, cancel, terminate });
         Registration { keys: Arc::clone(self), process_id }
     }
 
@@ -48,10 +50,10 @@ impl CancelKeys {
         found.map(|cancel| cancel()).is_some()
     }
 
-    /// Cancels every running statement: the server stops.
-    pub(crate) fn cancel_all(&self) {
-        let all: Vec<Canceller> = self.lock().values().map(|e| Arc::clone(&e.cancel)).collect();
-        all.iter().for_each(|cancel| cancel());
+    /// Ends every session, because the server stops. Unlike a cancel, that leaves their jobs to other nodes.
+    pub(crate) fn terminate_all(&self) {
+        let all: Vec<Canceller> = self.lock().values().map(|e| Arc::clone(&e.terminate)).collect();
+        all.iter().for_each(|terminate| terminate());
     }
 }
 
@@ -80,8 +82,9 @@ mod tests {
         let cancel = move || {
             count.fetch_add(1, Ordering::Relaxed);
         };
-        let entry = keys.register(5, 77, Arc::new(cancel));
-        let _other = keys.register(6, 78, Arc::new(|| ()));
+        let entry = keys.register(5, 77, Arc::new(cancel), Arc::new(|| ()));
+        let _other = keys.register(6, 78, Arc::new(|| ()), Arc::new(|| ()));
+        keys.terminate_all();
         assert!(!keys.cancel(5, 78) && !keys.cancel(6, 77) && !keys.cancel(7, 77));
         assert_eq!(hits.load(Ordering::Relaxed), 0);
         assert!(keys.cancel(5, 77));

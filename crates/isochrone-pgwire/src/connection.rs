@@ -350,7 +350,7 @@ where
     let cancel: Canceller = session.canceller();
     let process_id = session.process_id();
     session.set_cancel_secret(secret);
-    let key = shared.keys.register(process_id, secret, cancel);
+    let key = shared.keys.register(process_id, secret, cancel, session.terminator());
     let (address, tls) = (peer.address.ip().to_string(), if peer.tls.is_some() { "on" } else { "off" });
     shared.security.audit(
         "login",

@@ -141,7 +141,7 @@ impl<B: Backend> Server<B> {
         if !self.join_within(&mut tasks, self.config.drain).await {
             tracing::info!(connections = tasks.len(), "draining takes too long, cancelling statements");
             phase.send_replace(Phase::Stopping);
-            self.shared.keys.cancel_all();
+            self.shared.keys.terminate_all();
             if !self.join_within(&mut tasks, STOP_GRACE).await {
                 tracing::warn!(connections = tasks.len(), "aborting connections");
                 phase.send_replace(Phase::Aborting);
