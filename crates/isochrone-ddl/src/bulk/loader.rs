@@ -96,7 +96,7 @@ impl Loader {
         }
         Ok(Loader {
             store: store.clone(),
-            rows_codec: RowCodec::new(table)?,
+            rows_codec: RowCodec::for_writes(table, catalog)?,
             indexes,
             with_rows: !matches!(target, Target::Index(_)),
             mode: if target == Target::Visible { Mode::Buffer } else { Mode::Staged },

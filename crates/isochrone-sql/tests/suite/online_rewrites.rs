@@ -3,6 +3,8 @@
 use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 
+use isochrone_catalog::rows::index_range;
+
 use super::definitions::replay;
 use super::online_ddl::poll_until;
 use super::table_locks::{Waiting, cluster};
@@ -142,4 +144,26 @@ async fn an_older_snapshot_does_not_find_the_table_empty() {
     reader.ok("begin isolation level repeatable read; select count(*) from twin").await;
     ddl.ok("alter table t alter id type bigint concurrently").await;
     assert_eq!(reader.rows("select count(*) from t").await, ["5000"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn loads_and_rewrites_store_jsonb_as_an_insert_does() {
+    let store = TestStore::default();
+    let db = database_on(store.clone());
+    let mut client = Client::new(&db).await;
+    let stored = async || {
+        let table_id = db.catalog().current().table("public", "t").unwrap().table.table_id;
+        Vec::from_iter(store.rows(index_range(table_id, 0)).await.into_iter().map(|(_, value)| value))
+    };
+    let document = format!("{{{}}}", Vec::from_iter((0..50).map(|n| format!("\"k{n}\": {n}"))).join(", "));
+    client.ok("create table t (id int primary key, j jsonb)").await;
+    client.ok(&format!("insert into t values (1, '{document}')")).await;
+    let inserted = stored().await;
+    client.ok("truncate t").await;
+    assert_eq!(client.copy("copy t from stdin", format!("1\t{document}\n").as_bytes(), 99).await, "COPY 1");
+    assert_eq!(stored().await, inserted);
+    for change in ["bigint", "int concurrently"] {
+        client.ok(&format!("alter table t alter id type {change}")).await;
+        assert_eq!(stored().await, inserted, "{change}");
+    }
 }

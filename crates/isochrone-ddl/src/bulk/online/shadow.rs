@@ -113,7 +113,7 @@ impl Shadow {
             database: ctx.database.oid,
             old_rows: RowCodec::new(&old)?,
             conversion,
-            new_rows: RowCodec::new(&new)?,
+            new_rows: RowCodec::for_writes(&new, &catalog)?,
             indexes: indexes.collect::<Result<_, _>>()?,
             loader: Some(loader.creating()),
             upto: Timestamp::MIN,
