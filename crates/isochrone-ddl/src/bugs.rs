@@ -3,5 +3,7 @@
 isochrone_base::bugs! {
     "unique-build-not-counted" [SIM18]
         "a unique index becomes public although a writer has removed another row's entry";
+    "rewrite-skips-its-last-round" [OR2] "a shadow table replaces its table without the last changes";
+    "rewrite-ignores-its-record" [OR4] "a rewrite commits although its job was canceled or taken over";
     "restore-counts-lanes" [PL10] "a restore moves the sequence of row ids into the lanes";
 }

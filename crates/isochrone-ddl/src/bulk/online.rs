@@ -5,7 +5,8 @@
 //!     3. catch up   apply the changes since then, from the global log, in rounds
 //!     4. switch     lock, run the plain statement in the same way, apply the last changes, and commit
 //!
-//! Writers know nothing of this. The plain statement decides what is allowed and what the table becomes.
+//! Writers know nothing of this. The plain statement decides what is allowed and what the table becomes. The
+//! steps are one [`Attempt`] at a job, whose [`Record`] lets any gateway make another.
 //!
 //! Invariants
 //!   OR1  Between two steps, the shadow table holds exactly the converted rows that the table had at one
@@ -14,13 +15,18 @@
 //!        locked. Its definition must not have changed since the rehearsal.
 //!   OR3  A definition that lacks its rows is never committed: a rehearsal that has skipped a rewrite is
 //!        rolled back, and a switch fails unless it names the shadow table.
+//!   OR4  A job has its effect if and only if its record says that it has succeeded, and has it once. The
+//!        transaction of the switch ends the record, and fails if that has ended or has a later attempt.
 //!
-//! Failure: until the switch commits, nothing leads to the shadow table. Whatever ends the statement leaves
-//! the table as it was, and orphans for the sweep (SW2).
+//! Failure: until the switch commits, nothing leads to the shadow table. Whatever ends an attempt leaves the
+//! table as it was, and orphans for the sweep (SW2).
 
 mod conversion;
+mod part;
+mod record;
 mod shadow;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,8 +36,10 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_syntax::ast::{AlterRelation, ColumnAction, ConstraintKind, RelationAction};
 use isochrone_types::{Error, SqlState, upgrade};
 
-use self::conversion::Conversion;
 pub(crate) use self::conversion::NewValue;
+use self::conversion::{Conversion, referring_tables};
+use self::part::Part;
+pub use self::record::{Attempt, Record, is_transient};
 pub use self::shadow::Shadow;
 use crate::{DdlContext, relation};
 
@@ -39,21 +47,33 @@ use crate::{DdlContext, relation};
 pub const NAME: &str = "ALTER TABLE .. CONCURRENTLY";
 /// How long one table is waited for while another is locked. Its users may be waiting for that other one.
 const SECOND_LOCK_WAIT: Duration = Duration::from_millis(300);
-/// How often the tables of foreign keys are tried together.
+/// How often the tables of a hierarchy and of foreign keys are tried together.
 const LOCK_ATTEMPTS_MAX: usize = 100;
 
 /// What the plain statement has left undone.
 #[derive(Default, Debug)]
 pub struct Rehearsal {
-    /// It would have rewritten the table.
-    pub(crate) rewrites: bool,
+    /// The oids of the tables that it would have rewritten.
+    pub(crate) rewritten: BTreeSet<u32>,
+    /// Those of the tables that it would have searched for NULLs.
+    pub(crate) unchecked: BTreeSet<u32>,
     /// The values that it would have computed, in order.
     pub(crate) values: Vec<NewValue>,
 }
 
+/// What a shadow table has to make up for.
+struct Skipped {
+    /// The oid of the table that the statement names.
+    table: u32,
+    /// The old and the new definition of each table whose rows must move.
+    definitions: Vec<[Arc<TableDescriptor>; 2]>,
+    /// By the oids of those tables.
+    values: BTreeMap<u32, Vec<NewValue>>,
+}
+
 /// Whether the running statement has skipped a rewrite, so that its table seems empty.
 pub(crate) fn has_skipped_rows(ctx: &DdlContext<'_>) -> bool {
-    ctx.state.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.rewrites)
+    ctx.state.rehearsal.as_ref().is_some_and(|rehearsal| !rehearsal.rewritten.is_empty())
 }
 
 fn unsupported(what: &str) -> Error {
@@ -61,43 +81,57 @@ fn unsupported(what: &str) -> Error {
 }
 
 /// Step 1. With a shadow table, the transaction must be rolled back (OR3). Without, the statement needs none
-/// and is complete.
-pub async fn rehearse(ctx: &mut DdlContext<'_>, alter: &AlterRelation) -> Result<Option<Shadow>, Error> {
+/// and is complete, and so is the job of the attempt.
+pub async fn rehearse(
+    ctx: &mut DdlContext<'_>,
+    alter: &AlterRelation,
+    attempt: Option<Attempt>,
+) -> Result<Option<Shadow>, Error> {
     check_actions(&alter.actions)?;
     upgrade::require(&**ctx.store(), ONLINE_REWRITES, NAME)?;
     let notices = ctx.notices.len();
-    let Some((old, rehearsal)) = run_without_rows(ctx, alter).await? else { return Ok(None) };
+    let Some(Skipped { table, definitions, mut values }) = run_without_rows(ctx, alter, attempt).await?
+    else {
+        if let Some(attempt) = attempt {
+            attempt.succeed(ctx).await?;
+        }
+        return Ok(None);
+    };
     // The switch gives them again.
     ctx.notices.truncate(notices);
-    let new = ctx.table(old.oid)?;
-    if new.has_row_id() && !old.has_row_id() {
-        return Err(unsupported("that drops the primary key without adding one"));
+    let (losses, mut parts) = (ctx.db.catalog().losses(), Vec::new());
+    for [old, new] in &definitions {
+        if new.has_row_id() && !old.has_row_id() {
+            return Err(unsupported("that drops the primary key without adding one"));
+        }
+        let conversion = Conversion::new(ctx, old, new, values.remove(&old.oid).unwrap_or_default())?;
+        parts.push(Part::new(ctx, old, new, conversion).await?);
     }
-    if rehearsal.values.len() != retyped(&alter.actions).count() {
-        return Err(unsupported("with a rewrite beside a change of type that needs none")
-            .with_hint("Change that column's type in a statement of its own."));
-    }
-    let conversion = Conversion::new(ctx, &old, &new, rehearsal.values)?;
-    Shadow::new(ctx, old, &new, conversion).await.map(Some)
+    Ok(Some(Shadow::new(ctx, table, parts, losses)))
 }
 
 /// Step 4. After 40001 it may be tried again, in a new transaction.
 pub async fn switch(
     ctx: &mut DdlContext<'_>,
     alter: &AlterRelation,
+    attempt: Attempt,
     shadow: &mut Shadow,
 ) -> Result<(), Error> {
-    let Some((old, _)) = run_without_rows(ctx, alter).await? else { return Err(shadow.give_up()) };
-    let new = ctx.table(old.oid)?;
-    if !shadow.fits(&old, &new) {
+    let skipped = run_without_rows(ctx, alter, Some(attempt)).await?;
+    let Some(Skipped { definitions, .. }) = skipped.filter(|skipped| shadow.fits(&skipped.definitions))
+    else {
         return Err(shadow.give_up());
+    };
+    shadow.finish().await?;
+    for [old, new] in &definitions {
+        let (table_id, row_estimate) = shadow.replacement(old.table_id)?;
+        // The commit may outlive the statement (SW3).
+        ctx.reserve(table_id);
+        // An older snapshot tells by the unused index id that the table was not emptied (OS2).
+        let (next_index_id, new) = (new.next_index_id + 1, TableDescriptor::clone(new));
+        ctx.write_table(TableDescriptor { table_id, row_estimate, next_index_id, ..new })?;
     }
-    let (table_id, row_estimate) = shadow.finish().await?;
-    // The commit may outlive the statement (SW3).
-    ctx.reserve(table_id);
-    // An older snapshot tells by the unused index id that the table was not emptied (OS2).
-    let next_index_id = new.next_index_id + 1;
-    ctx.write_table(TableDescriptor { table_id, row_estimate, next_index_id, ..TableDescriptor::clone(&new) })
+    attempt.succeed(ctx).await
 }
 
 /// 0A000 unless the actions change types or the primary key, and do nothing else but drop constraints.
@@ -135,47 +169,74 @@ fn retyped(actions: &[RelationAction]) -> impl Iterator<Item = &String> {
     })
 }
 
-/// Runs the plain statement. If that would have rewritten the table, gives its earlier definition.
+/// Runs the plain statement. Gives nothing if that has had no rows to move.
 async fn run_without_rows(
     ctx: &mut DdlContext<'_>,
     alter: &AlterRelation,
-) -> Result<Option<(Arc<TableDescriptor>, Rehearsal)>, Error> {
+    attempt: Option<Attempt>,
+) -> Result<Option<Skipped>, Error> {
     ctx.begin_on(&alter.relation.name).await?;
     let table = match ctx.find(&alter.relation.name)? {
         Some(Object::Table(oid)) => Some(ctx.table(oid)?),
         _ => None,
     };
+    if attempt.is_some_and(|attempt| table.as_ref().is_none_or(|table| table.oid != attempt.table)) {
+        let name = &alter.relation.name.name;
+        let message = format!("table \"{name}\" was dropped or renamed during its concurrent rewrite");
+        return Err(Error::new(SqlState::UNDEFINED_TABLE, message));
+    }
     // A temporary table has no other writers, and the plain statement has the errors for other relations.
     let Some(table) = table.filter(|t| !ctx.is_temporary(t.oid) && t.view.is_none() && t.topic.is_none())
     else {
         return relation::alter(ctx, alter).await.map(|()| None);
     };
-    if table.is_partitioned() || table.partition_of().is_some() {
-        return Err(unsupported("of a partitioned table or a partition"));
-    }
-    if !table.inheritance.parents.is_empty() || ctx.catalog().has_children(table.oid) {
-        return Err(unsupported("of a table with inheritance"));
-    }
-    let tables = tables_to_lock(ctx, &table, &alter.actions);
-    lock_together(ctx, tables).await?;
+    let family = Vec::from_iter(ctx.catalog().subtree(table.oid).into_iter().cloned());
+    let oids = tables_to_lock(ctx, &family, &alter.actions);
+    lock_together(ctx, oids).await?;
     ctx.state.rehearsal = Some(Rehearsal::default());
     let result = relation::alter(ctx, alter).await;
-    let rehearsal = ctx.state.rehearsal.take().filter(|rehearsal| rehearsal.rewrites);
-    result.map(|()| rehearsal.map(|rehearsal| (table, rehearsal)))
+    let Rehearsal { rewritten, unchecked, values: all } = ctx.state.rehearsal.take().unwrap_or_default();
+    result?;
+    let (mut definitions, mut values) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for value in all {
+        values.entry(value.table.oid).or_default().push(value);
+    }
+    for old in family.iter().filter(|table| !table.is_partitioned()) {
+        let computed = values.get(&old.oid).map_or(0, Vec::len);
+        if !rewritten.is_empty() && computed != retyped(&alter.actions).count() {
+            return Err(unsupported("with a rewrite beside a change of type that needs none")
+                .with_hint("Change that column's type in a statement of its own."));
+        }
+        if rewritten.contains(&old.oid) {
+            definitions.push([old.clone(), ctx.table(old.oid)?]);
+        } else if unchecked.contains(&old.oid) {
+            return Err(unsupported("with a key that may be NULL in a child that needs no rewrite")
+                .with_hint(format!("Make the key's columns NOT NULL in \"{}\" first.", old.name)));
+        }
+    }
+    Ok((!definitions.is_empty()).then_some(Skipped { table: table.oid, definitions, values }))
 }
 
-/// The table, and those that a foreign key links to a column with a new type (FK4). Children come first,
-/// because their writers go on to lock the parent.
-fn tables_to_lock(ctx: &DdlContext<'_>, table: &TableDescriptor, actions: &[RelationAction]) -> Vec<u32> {
+/// A table with its descendants, and the tables that a foreign key links to a column with a new type (FK4).
+/// Those that refer to it come first, because their writers go on to lock it.
+fn tables_to_lock(
+    ctx: &DdlContext<'_>,
+    family: &[Arc<TableDescriptor>],
+    actions: &[RelationAction],
+) -> Vec<u32> {
     let catalog = ctx.catalog();
-    let is_retyped = |id| table.column(id).is_some_and(|c| retyped(actions).any(|name| *name == c.name));
-    let children =
-        catalog.referring(table.oid).filter(|(_, key)| key.columns.iter().any(|c| is_retyped(c.1)));
-    let mut oids = Vec::from_iter(children.map(|(child, _)| child.oid).filter(|oid| *oid != table.oid));
-    oids.push(table.oid);
-    for key in table.foreign_keys.iter().filter(|key| key.columns.iter().any(|c| is_retyped(c.0))) {
-        oids.extend(catalog.subtree(key.parent).iter().map(|parent| parent.oid));
+    let (mut referring, mut referenced) = (BTreeSet::new(), BTreeSet::new());
+    for table in family {
+        for column in table.columns.iter().filter(|c| retyped(actions).any(|name| *name == c.name)) {
+            referring.extend(referring_tables(&catalog, table, column.id));
+            let keys = table.foreign_keys.iter().filter(|key| key.columns.iter().any(|c| c.0 == column.id));
+            referenced.extend(keys.map(|key| key.parent));
+        }
     }
+    let own = Vec::from_iter(family.iter().map(|table| table.oid));
+    let below = referenced.into_iter().flat_map(|parent| catalog.subtree(parent)).map(|table| table.oid);
+    let mut oids = Vec::from_iter(referring.into_iter().filter(|oid| !own.contains(oid)));
+    oids.extend(own.into_iter().chain(below));
     oids
 }
 
@@ -203,6 +264,6 @@ async fn lock_together(ctx: &mut DdlContext<'_>, mut oids: Vec<u32>) -> Result<(
     }
     Err(Error::new(
         SqlState::LOCK_NOT_AVAILABLE,
-        "could not lock the tables of a foreign key at the same time",
+        "could not lock the tables of a concurrent rewrite at the same time",
     ))
 }

@@ -194,7 +194,7 @@ pub(crate) async fn rewrite_table(
     // Checks that wait hold keys of the old types.
     ctx.state.deferred.refuse("ALTER TABLE", old, true)?;
     if let Some(rehearsal) = &mut ctx.state.rehearsal {
-        rehearsal.rewrites = true;
+        rehearsal.rewritten.insert(old.oid);
         return Ok(0);
     }
     let mut loader = Loader::new(
@@ -310,6 +310,10 @@ pub(crate) async fn check_not_null(
         Vec::from_iter(columns.iter().copied().filter(|at| !guarantees.exclude_null(*at)))
     };
     if open.is_empty() {
+        return Ok(());
+    }
+    if let Some(rehearsal) = &mut ctx.state.rehearsal {
+        rehearsal.unchecked.insert(table.oid);
         return Ok(());
     }
     let (decoder, mut row) = (decoder_of(table, open.clone())?, vec![Datum::Null; table.columns.len()]);

@@ -505,8 +505,7 @@ async fn add_primary_key(
 
 /// Tells the client how a table that others may use gets its primary key without keeping them waiting.
 fn name_online_form(ctx: &mut DdlContext<'_>, table: &TableDescriptor) {
-    let is_in_hierarchy = !table.inheritance.parents.is_empty() || ctx.catalog().has_children(table.oid);
-    if !is_private(ctx, table) && !is_in_hierarchy && ctx.store().has_version(ONLINE_REWRITES) {
+    if !is_private(ctx, table) && ctx.store().has_version(ONLINE_REWRITES) {
         let message = format!(
             "table \"{}\" was rewritten under an exclusive lock, because its rows are stored by their \
              primary key; ALTER TABLE .. ADD PRIMARY KEY (..) CONCURRENTLY lets other sessions go on",

@@ -15,6 +15,7 @@ use super::Session;
 use super::context::SessionContext;
 use super::ddl::migration::Migration;
 use super::ddl::online_index::IndexBuilds;
+use super::ddl::online_rewrite::Rewrites;
 use super::plan::cache::PlanCache;
 use super::report::logging::ReportLimit;
 use crate::change_topics::ChangeTopics;
@@ -42,6 +43,7 @@ pub struct Frontend {
     subscriptions: Arc<Subscriptions>,
     change_topics: Arc<ChangeTopics>,
     index_builds: Arc<IndexBuilds>,
+    rewrites: Arc<Rewrites>,
     migration: Arc<Migration>,
     vector_maintenance: Arc<VectorMaintenance>,
 }
@@ -99,6 +101,7 @@ impl Frontend {
                 change_topics: Arc::new(ChangeTopics(this.clone())),
                 migration: Arc::new(Migration::new(this.clone())),
                 vector_maintenance: Arc::new(VectorMaintenance::new(db.clone())),
+                rewrites: Arc::new(Rewrites(this.clone())),
                 index_builds: Arc::new(IndexBuilds(this)),
             }
         });
@@ -106,6 +109,7 @@ impl Frontend {
         db.jobs().register(&frontend.subscriptions);
         db.jobs().register(&frontend.change_topics);
         db.jobs().register(&frontend.index_builds);
+        db.jobs().register(&frontend.rewrites);
         db.jobs().register(&frontend.migration);
         db.jobs().register(&frontend.vector_maintenance);
         frontend
@@ -129,6 +133,18 @@ impl Frontend {
     /// Removes the indexes whose builders are gone, without waiting for the next poll.
     pub async fn clean_up(&self) -> Result<(), Error> {
         self.db.jobs().finish_orphans(self.index_builds.clone()).await
+    }
+
+    /// Takes over the online rewrites whose owners are gone, without waiting for the next poll.
+    pub fn resume_rewrites(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.db.jobs().finish_orphans(self.rewrites.clone()).await })
+    }
+
+    /// The name of the database with this oid, if it exists.
+    pub(crate) fn database_name(&self, database: u32) -> Option<String> {
+        let root = self.db.catalog().current();
+        let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
+        name.or_else(|| (database == root.database).then(|| self.db.name().to_owned()))
     }
 
     /// Opens a session. Fails as [`Database::login`] and [`Database::add_session`] do.
@@ -165,15 +181,7 @@ impl Frontend {
     pub fn own_session(self: &Arc<Frontend>, database: u32) -> BoxFuture<'_, Result<Session, Error>> {
         Box::pin(async move {
             self.db.settle().await?;
-            let root = self.db.catalog().current();
-            let name = root.databases().find(|(_, oid)| *oid == database).map(|(name, _)| name.to_string());
-            let name = name.unwrap_or_else(|| {
-                if database == root.database {
-                    self.db.name().to_owned()
-                } else {
-                    format!("with oid {database}")
-                }
-            });
+            let name = self.database_name(database).unwrap_or_else(|| format!("with oid {database}"));
             let mut session = self.connect("root", &name).await?;
             for (name, value) in [
                 ("session_authorization", "root"),

@@ -7,7 +7,8 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, TableDescriptor};
 use isochrone_gateway::sequences::SessionSequences;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_types::{Datum, Error, EvalContext, SessionInfo, Settings, SqlState, Type};
@@ -61,11 +62,23 @@ fn changes_linked_column() -> Error {
         .with_hint("Such a column can only change from one integer type to another.")
 }
 
+/// The oids of the tables whose foreign keys refer to a column, or to that of a partitioned table above it.
+pub(super) fn referring_tables(catalog: &CatalogSnapshot, table: &TableDescriptor, id: u32) -> Vec<u32> {
+    let has_it = |key: &ForeignKeyDescriptor| {
+        let parent = catalog.table_by_oid(key.parent);
+        parent.is_some_and(|parent| {
+            key.columns.iter().any(|c| table.column_like(&parent.table, c.1) == Some(id))
+        })
+    };
+    let keys = catalog.referring_to_rows(table).into_iter();
+    keys.filter(|(_, key)| has_it(key)).map(|(child, _)| child.oid).collect()
+}
+
 /// Whether a constraint on several rows has the column, other than an immediate unique key.
 fn is_linked(ctx: &DdlContext<'_>, table: &TableDescriptor, id: u32) -> bool {
     let has_it = |index: &IndexDescriptor| !index.is_plain() || index.columns.iter().any(|c| c.0 == id);
     table.foreign_keys.iter().any(|key| key.columns.iter().any(|c| c.0 == id))
-        || ctx.catalog().referring(table.oid).any(|(_, key)| key.columns.iter().any(|c| c.1 == id))
+        || !referring_tables(&ctx.catalog(), table, id).is_empty()
         || table.indexes.iter().any(|index| (index.deferrable || index.is_exclusion()) && has_it(index))
 }
 

@@ -1,4 +1,5 @@
-//! The shadow table of an online rewrite: a copy under a reserved table id, which follows the global log.
+//! The shadow table of an online rewrite: a copy under reserved table ids, which follows the global log. It has
+//! a [`Part`] for each table of a hierarchy that is rewritten, and all of them are at the same timestamp.
 //!
 //! It moves from one committed state of the table to a later one (OR1), so a duplicate key in it is one that
 //! the table really had. A step whose outcome is unknown could still write later, so it ends the copy.
@@ -12,22 +13,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::changes::Position;
-use isochrone_base::{Key, Timestamp, Value};
+use isochrone_base::{Key, Timestamp, bank, keyspace};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, check_room, index_range};
-use isochrone_catalog::store;
+use isochrone_catalog::rows::{BATCH_ROWS, check_room, index_range};
 use isochrone_exec::constraints::claims::ANNOUNCED_KEYS_MAX;
-use isochrone_gateway::cleanup::{Reservation, request_sweep};
+use isochrone_gateway::cleanup::request_sweep;
 use isochrone_gateway::database::{Database, settled_now};
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_kv::{BatchRead, Isolation, Lock, ScanOptions, TxnOptions};
-use isochrone_plan::index_codec::IndexCodec;
 use isochrone_sched::IndexProgress;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, Error, SqlState};
+use isochrone_types::{Datum, Error, Interrupt, SqlState};
 
-use super::conversion::Conversion;
-use crate::{DdlContext, Loader, Target};
+use super::part::{Edit, Part};
+use crate::DdlContext;
 
 const PAGE: ScanOptions = ScanOptions { reverse: false, rows_max: BATCH_ROWS };
 /// The changes that one transaction applies.
@@ -45,33 +44,24 @@ const PAUSE_MAX_US: u64 = 500_000;
 pub struct Shadow {
     db: Arc<Database>,
     database: u32,
-    old_rows: RowCodec,
-    conversion: Conversion,
-    new_rows: RowCodec,
-    indexes: Vec<IndexCodec>,
-    /// It is there until the copy begins.
-    loader: Option<Loader>,
+    /// The oid of the table that the statement names.
+    table: u32,
+    /// By the table ids that they copy.
+    parts: BTreeMap<u32, Part>,
     /// It has the rows of this moment (OR1).
     upto: Timestamp,
-    rows: u64,
     /// Others see the copy as a build of the primary key.
     progress: Arc<IndexProgress>,
+    interrupt: Interrupt,
     /// False while a step is incomplete, and for good if that fails.
     is_usable: bool,
     is_published: bool,
-    /// How often the gateway had lost its lease before it reserved the id. A sweep may follow another loss.
+    /// How often the gateway had lost its lease before it reserved the ids. A sweep may follow another loss.
     losses: u64,
-    reservation: Option<Reservation>,
 }
 
-/// What a step does to one key of the shadow table.
-#[derive(Default)]
-struct Edit {
-    old: Option<Value>,
-    new: Option<Value>,
-    /// If no other row may have the key: the position of one that has, and of the index unless it is a row's.
-    unique: Option<(usize, Option<usize>)>,
-}
+/// A converted row, with the table id that it comes from.
+type Row = (u32, Vec<Datum>);
 
 /// Which values of the changes a step applies.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -95,58 +85,58 @@ fn certain(error: Error) -> Error {
 }
 
 impl Shadow {
-    /// An empty one, for the definition `new`.
-    pub(super) async fn new(
-        ctx: &mut DdlContext<'_>,
-        old: Arc<TableDescriptor>,
-        new: &TableDescriptor,
-        conversion: Conversion,
-    ) -> Result<Shadow, Error> {
-        let losses = ctx.db.catalog().losses();
-        let table_id = store::new_table_id(ctx.store()).await?;
-        let (new, catalog) =
-            (Arc::new(TableDescriptor { table_id, ..new.clone() }), ctx.query.view(ctx.names()));
-        let loader = Loader::new(ctx.store(), &new, Target::Fresh { empty: true }, &catalog, ctx.settings)?;
-        let indexes = (0..new.indexes.len()).map(|at| IndexCodec::new(&new, at, &catalog));
-        Ok(Shadow {
+    /// One of empty parts, whose ids were reserved after so many `losses` of the lease.
+    pub(super) fn new(ctx: &DdlContext<'_>, table: u32, parts: Vec<Part>, losses: u64) -> Shadow {
+        Shadow {
             db: ctx.db.clone(),
             database: ctx.database.oid,
-            old_rows: RowCodec::new(&old)?,
-            conversion,
-            new_rows: RowCodec::for_writes(&new, &catalog)?,
-            indexes: indexes.collect::<Result<_, _>>()?,
-            loader: Some(loader.creating()),
+            table,
+            parts: parts.into_iter().map(|part| (part.source().table_id, part)).collect(),
             upto: Timestamp::MIN,
-            rows: 0,
-            progress: ctx.activity.begins_index(old.oid, 0, true),
+            progress: ctx.activity.begins_index(table, 0, true),
+            interrupt: ctx.settings.interrupt.clone(),
             is_usable: false,
             is_published: false,
             losses,
-            reservation: Some(Reservation::new(&ctx.db.cleanup, table_id)),
-        })
+        }
+    }
+
+    /// The oid of the table that the statement names.
+    pub fn table(&self) -> u32 {
+        self.table
+    }
+
+    fn part(&mut self, source: u32) -> Result<&mut Part, Error> {
+        self.parts.get_mut(&source).ok_or_else(|| Error::internal("a rewrite has read another table"))
     }
 
     /// Step 2: copies the rows of the present.
     pub async fn copy(&mut self) -> Result<(), Error> {
-        let mut loader = self.loader.take().ok_or_else(|| Error::internal("a table is copied twice"))?;
-        loader.go_bulk();
         self.upto = self.db.store().now();
         let mut snapshot = isochrone_jobs::state::at(&**self.db.store(), self.upto);
-        let mut rest = Some(index_range(self.old_rows.table().table_id, 0));
-        while let Some(range) = rest {
-            self.check().await?;
-            let page = snapshot.peek_scan(&range, PAGE).await.map_err(kv_error)?;
-            for (key, value) in &page.rows {
-                if loader.push(&self.convert(key, value)?)? {
-                    loader.flush(&mut *snapshot, false).await.map_err(certain)?;
+        let sources = Vec::from_iter(self.parts.keys().copied());
+        for source in sources {
+            let loader = self.part(source)?.loader.take();
+            let mut loader = loader.ok_or_else(|| Error::internal("a table is copied twice"))?;
+            loader.go_bulk();
+            let mut rest = Some(index_range(source, 0));
+            while let Some(range) = rest {
+                self.check().await?;
+                let page = snapshot.peek_scan(&range, PAGE).await.map_err(kv_error)?;
+                for (key, value) in &page.rows {
+                    let row = self.part(source)?.convert(key, value)?;
+                    if loader.push(&row)? {
+                        loader.flush(&mut *snapshot, false).await.map_err(certain)?;
+                    }
                 }
+                self.progress.rows.fetch_add(page.rows.len() as u64, Relaxed);
+                rest = page.rest;
             }
-            self.progress.rows.store(loader.rows(), Relaxed);
-            rest = page.rest;
+            // Not as the last flush, which would move the snapshot.
+            loader.flush(&mut *snapshot, false).await.map_err(certain)?;
+            self.part(source)?.rows = loader.rows();
         }
-        // Not as the last flush, which would move the snapshot.
-        loader.flush(&mut *snapshot, false).await.map_err(certain)?;
-        (self.rows, self.is_usable) = (loader.rows(), true);
+        self.is_usable = true;
         Ok(())
     }
 
@@ -176,49 +166,47 @@ impl Shadow {
         unusable()
     }
 
-    fn is_source(&self, table: &TableDescriptor) -> bool {
-        let old = self.old_rows.table();
-        (table.oid, table.table_id, table.version) == (old.oid, old.table_id, old.version)
+    /// Whether it was made from just these old definitions, and stores their rows as the new ones do (OR2).
+    pub(super) fn fits(&self, tables: &[[Arc<TableDescriptor>; 2]]) -> bool {
+        let fits = |[old, new]: &[Arc<TableDescriptor>; 2]| {
+            self.parts.get(&old.table_id).is_some_and(|part| part.is_copy_of(old) && part.fits(new))
+        };
+        tables.len() == self.parts.len() && tables.iter().all(fits)
     }
 
-    /// Whether it was made from the table `old`, and stores its rows as `new` does (OR2).
-    pub(super) fn fits(&self, old: &TableDescriptor, new: &TableDescriptor) -> bool {
-        let own = self.new_rows.table();
-        self.is_source(old)
-            && (&own.columns, &own.primary, &own.indexes, &own.checks)
-                == (&new.columns, &new.primary, &new.indexes, &new.checks)
+    /// The table id and the number of rows that replace an old table id.
+    pub(super) fn replacement(&mut self, source: u32) -> Result<(u32, u64), Error> {
+        self.part(source).map(|part| (part.table_id(), part.rows))
     }
 
-    /// Applies the last changes of the locked table (OR2). Gives the table id and the number of rows.
-    pub(super) async fn finish(&mut self) -> Result<(u32, u64), Error> {
+    /// Applies the last changes of the locked tables (OR2).
+    pub(super) async fn finish(&mut self) -> Result<(), Error> {
         let (db, now) = (self.db.clone(), self.db.store().now());
         let deadline = Some(now.plus_micros(PAUSE_MAX_US));
+        if bank::has("rewrite-skips-its-last-round") {
+            return Ok(());
+        }
         // A writer at another node may have committed ahead of this node's clock.
         let (end, first_round) = tokio::join!(settled_now(&db), self.catch_up(now, deadline));
         first_round?;
-        self.catch_up(end?, deadline).await?;
-        Ok((self.new_rows.table().table_id, self.rows))
+        self.catch_up(end?, deadline).await
     }
 
     /// Fails if the statement is to end, or if more work would be in vain.
     async fn check(&mut self) -> Result<(), Error> {
         tokio::task::yield_now().await;
-        self.conversion.settings.interrupt.check()?;
+        self.interrupt.check()?;
         check_room(&**self.db.store())?;
         self.db.lease_of(self.losses).await?;
         let catalog = self.db.catalog().current().of(self.database);
-        match catalog.table_by_oid(self.old_rows.table().oid) {
-            Some(entry) if self.is_source(&entry.table) => Ok(()),
-            _ => Err(self.give_up()),
-        }
-    }
-
-    fn convert(&self, key: &[u8], value: &[u8]) -> Result<Vec<Datum>, Error> {
-        self.conversion.apply(self.old_rows.decode(key, value)?)
+        let is_current = |part: &Part| {
+            catalog.table_by_oid(part.source().oid).is_some_and(|entry| part.is_copy_of(&entry.table))
+        };
+        if self.parts.values().all(is_current) { Ok(()) } else { Err(self.give_up()) }
     }
 
     async fn window(&mut self, interval: Range<Position>) -> Result<Window, Error> {
-        let spans = vec![index_range(self.old_rows.table().table_id, 0)];
+        let spans = Vec::from_iter(self.parts.keys().map(|source| index_range(*source, 0)));
         let request = WindowRequest { spans, interval, bytes_max: WINDOW_BYTES_MAX };
         let window = self.db.store().changes(request).await.map_err(kv_error)?;
         // Afterwards, so that no row of a newer definition is decoded.
@@ -275,11 +263,14 @@ impl Shadow {
         }
         let (mut edits, mut rows) = (BTreeMap::new(), Vec::new());
         for (key, (old, new)) in changed {
+            let source = keyspace::table_of(key).unwrap_or_default();
+            let part = self.part(source)?;
             for (value, is_new, other_side) in [(old, false, Sides::New), (new, true, Sides::Old)] {
                 if let Some(value) = value.as_ref().filter(|_| sides != other_side) {
-                    rows.push(self.convert(key, value)?);
-                    self.note_last_row(&rows, is_new, &mut edits)?;
-                    self.rows = self.rows.saturating_add_signed(if is_new { 1 } else { -1 });
+                    let row = part.convert(key, value)?;
+                    part.note_row((rows.len(), &row[..]), is_new, &mut edits)?;
+                    part.rows = part.rows.saturating_add_signed(if is_new { 1 } else { -1 });
+                    rows.push((source, row));
                 }
             }
         }
@@ -293,41 +284,8 @@ impl Shadow {
         }
     }
 
-    /// Notes that the last of the rows comes or goes, with its index entries.
-    fn note_last_row(
-        &self,
-        rows: &[Vec<Datum>],
-        is_new: bool,
-        edits: &mut BTreeMap<Key, Edit>,
-    ) -> Result<(), Error> {
-        let (at, codec) = (rows.len() - 1, &self.new_rows);
-        let mut note = |key, value, unique: Option<(usize, Option<usize>)>| {
-            let edit = edits.entry(key).or_default();
-            edit.unique = unique;
-            let side = if is_new { &mut edit.new } else { &mut edit.old };
-            match (side.replace(value), unique) {
-                (Some(_), Some((at, index))) => Err(self.violation(&rows[at], index)),
-                _ => Ok(()),
-            }
-        };
-        note(codec.key(&rows[at])?, codec.value(&rows[at])?, Some((at, None)))?;
-        for (n, index) in self.indexes.iter().enumerate() {
-            for (key, value, is_unique) in index.entries(codec, &rows[at], &self.conversion.settings)? {
-                note(key, value, is_unique.then_some((at, Some(n))))?;
-            }
-        }
-        Ok(())
-    }
-
-    fn violation(&self, row: &[Datum], index: Option<usize>) -> Error {
-        match index {
-            Some(n) => self.indexes[n].violation(row, &self.conversion.settings, true),
-            None => self.new_rows.violation(row, &self.conversion.settings, true),
-        }
-    }
-
     /// Commits the edits. A new unique key must be free, and an old one must hold what is expected (OR1).
-    async fn write(&mut self, edits: &BTreeMap<Key, Edit>, rows: &[Vec<Datum>]) -> Result<(), Error> {
+    async fn write(&mut self, edits: &BTreeMap<Key, Edit>, rows: &[Row]) -> Result<(), Error> {
         let options = TxnOptions { isolation: Isolation::RepeatableRead, ..TxnOptions::default() };
         let mut txn = self.db.store().begin(options);
         let unique = Vec::from_iter(edits.iter().filter(|(_, edit)| edit.unique.is_some()));
@@ -337,7 +295,7 @@ impl Shadow {
             for (key, edit) in some {
                 if txn.peek(key).await.map_err(kv_error)? != edit.old {
                     return Err(match (&edit.old, edit.unique) {
-                        (None, Some((at, index))) => self.violation(&rows[at], index),
+                        (None, Some((at, index))) => self.part(rows[at].0)?.violation(&rows[at].1, index),
                         _ => Error::internal("the copy of a table differs from its earlier rows"),
                     });
                 }
@@ -354,7 +312,8 @@ impl Shadow {
 impl Drop for Shadow {
     /// Only a sweep can tell whether a switch with an unknown outcome has committed.
     fn drop(&mut self) {
-        drop(self.reservation.take());
+        // Their reservations go first.
+        self.parts.clear();
         if !self.is_published {
             request_sweep(&self.db);
         }

@@ -84,7 +84,11 @@ pub(crate) async fn cancel_job(session: &mut Session, id: u64) -> Result<&'stati
     session.consumer()?;
     check_administration(session, tag)?;
     let error = Error::new(SqlState::QUERY_CANCELED, "the job was canceled");
-    isochrone_backup::job::Job::fail(&**session.ctx.db.store(), id, &error).await.map(|_| tag)
+    let store = &**session.ctx.db.store();
+    match isochrone_ddl::bulk::online::Record::find(store, id).await? {
+        Some(rewrite) => rewrite.abort(store, &error).await.map(|_| tag),
+        None => isochrone_backup::job::Job::fail(store, id, &error).await.map(|_| tag),
+    }
 }
 
 /// Gives the command tag.

@@ -3,7 +3,7 @@
 mod compound;
 pub(crate) mod migration;
 pub(crate) mod online_index;
-mod online_rewrite;
+pub(crate) mod online_rewrite;
 mod reindex;
 pub(crate) mod routines;
 pub(crate) mod select_into;
@@ -16,7 +16,7 @@ use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::routines::Routine;
 use isochrone_ddl::access::Need;
-use isochrone_ddl::bulk::online::{self, Shadow};
+use isochrone_ddl::bulk::online::{self, Attempt, Shadow};
 use isochrone_ddl::evaluator::Internal;
 use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::{DdlContext, IndexStart, OnlineIndex, Statement as _, routine, view};
@@ -212,8 +212,8 @@ pub(crate) enum Job<'a> {
     FinishIndex(&'a OnlineIndex),
     AbandonIndex(&'a OnlineIndex),
     /// The first and the last step of an online rewrite, with the statement's text.
-    Rehearse(&'a AlterRelation, &'a str),
-    Switch(&'a AlterRelation, &'a str, &'a tokio::sync::Mutex<Shadow>),
+    Rehearse(&'a AlterRelation, &'a str, Option<Attempt>),
+    Switch(&'a AlterRelation, &'a str, Attempt, &'a tokio::sync::Mutex<Shadow>),
     RowEstimate(u32, u64),
     /// Binds the old definitions of a table or a routine.
     Migrate(u32),
@@ -245,7 +245,7 @@ impl isochrone_ddl::Statement for Job<'_> {
     fn cascades(&self) -> bool {
         match self {
             Job::Statement(statement, _) => isochrone_ddl::cascades(statement),
-            Job::Rehearse(alter, _) | Job::Switch(alter, ..) => isochrone_ddl::alter_cascades(alter),
+            Job::Rehearse(alter, ..) | Job::Switch(alter, ..) => isochrone_ddl::alter_cascades(alter),
             // ON COMMIT DROP.
             Job::BeforeCommit => true,
             _ => false,
@@ -257,7 +257,7 @@ impl<'a> Job<'a> {
     pub(crate) fn text(&self) -> &'a str {
         match self {
             Job::Statement(_, text) | Job::StartIndex(_, text) => text,
-            Job::Rehearse(_, text) | Job::Switch(_, text, _) => text,
+            Job::Rehearse(_, text, _) | Job::Switch(_, text, ..) => text,
             _ => "",
         }
     }
@@ -295,13 +295,13 @@ impl<'a> Job<'a> {
             Job::StartIndex(create, _) => {
                 return isochrone_ddl::start_index(ctx, create).await.map(Made::Index);
             }
-            Job::Rehearse(alter, _) => {
-                let work: BoxFuture<'_, _> = Box::pin(online::rehearse(ctx, alter));
+            Job::Rehearse(alter, _, attempt) => {
+                let work: BoxFuture<'_, _> = Box::pin(online::rehearse(ctx, alter, attempt));
                 return work.await.map(|shadow| Made::Shadow(shadow.map(Box::new)));
             }
-            Job::Switch(alter, _, shadow) => {
+            Job::Switch(alter, _, attempt, shadow) => {
                 let mut shadow = shadow.lock().await;
-                let work: BoxFuture<'_, _> = Box::pin(online::switch(ctx, alter, &mut shadow));
+                let work: BoxFuture<'_, _> = Box::pin(online::switch(ctx, alter, attempt, &mut shadow));
                 work.await?
             }
             Job::Statement(statement, _) => isochrone_ddl::run(ctx, statement).await?,
