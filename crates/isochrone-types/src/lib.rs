@@ -50,6 +50,7 @@ pub mod planner;
 mod proptests;
 pub mod pushdown;
 pub mod random;
+mod recent;
 pub mod row;
 pub mod scalars;
 pub mod search;

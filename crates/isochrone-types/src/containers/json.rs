@@ -174,6 +174,7 @@ pub(crate) fn compare_tokens(a: &str, b: &str) -> Ordering {
         return Ordering::Equal;
     }
     Kind::of(a).cmp(&Kind::of(b)).then_with(|| match Kind::of(a) {
+        Kind::Number if let (Ok(a), Ok(b)) = (a.parse::<i64>(), b.parse::<i64>()) => a.cmp(&b),
         Kind::Number => Numeric::parse(a).ok().cmp(&Numeric::parse(b).ok()),
         Kind::String => read::characters(a).flatten().cmp(read::characters(b).flatten()),
         _ => a.cmp(b),

@@ -5,6 +5,7 @@ use super::ScalarFn;
 use super::registry::*;
 use super::sets::{SetRows, SetSig, rows};
 use crate::containers::json::{Kind, path::Path, write};
+use crate::recent::Recent;
 use crate::text::try_to_text;
 use crate::{Datum, Error, EvalContext, Packed, Result, SqlState, Type};
 
@@ -12,8 +13,20 @@ type Ctx<'a> = EvalContext<'a>;
 const PATH: P = P::T(Type::Packed(Packed::Jsonpath));
 const ARGUMENTS: [&[P]; 3] = [&[JSONB, PATH], &[JSONB, PATH, JSONB], &[JSONB, PATH, JSONB, BOOL]];
 
+/// A longer path is parsed each time.
+const KEPT_PATH_BYTES_MAX: usize = 1 << 10;
+
+thread_local! {
+    static PATHS: Recent<(Datum, Path), 16> = const { Recent::new() };
+}
+
 fn is_silent(a: &[Datum]) -> bool {
     a.last().is_some_and(Datum::is_true)
+}
+
+/// The operands of an operator, as the arguments of a silent call.
+fn silenced(a: &[Datum]) -> [Datum; 3] {
+    [a[0].clone(), a[1].clone(), true.into()]
 }
 
 /// The items, and whether they are all. `any`: one is enough.
@@ -25,8 +38,10 @@ fn find(a: &[Datum], zoned: bool, any: bool, c: &Ctx<'_>) -> Result<(Vec<Datum>,
         }
         _ => return Err(Error::invalid_parameter("\"vars\" argument is not an object")),
     };
-    let path = Path::parse(&try_to_text(&a[1], &Type::Text, c.settings)?, c.settings)?;
-    match path.find(document, variables, zoned, any, c)? {
+    let parse = || Ok((a[1].clone(), Path::parse(&try_to_text(&a[1], &Type::Text, c.settings)?, c.settings)?));
+    let is_small = |kept: &(Datum, Path)| kept.0.memory_bytes() <= KEPT_PATH_BYTES_MAX;
+    let run = |kept: &(Datum, Path)| kept.1.find(document, variables, zoned, any, c);
+    match Recent::with(&PATHS, |kept| kept.0 == a[1], parse, is_small, run)? {
         (_, Err(e)) if !is_silent(a) => Err(e),
         (items, end) => Ok((items.into_iter().map(|item| Datum::Jsonb(item.json)).collect(), end.is_ok())),
     }
@@ -61,8 +76,8 @@ fn query<const ZONED: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<SetRows> {
 }
 
 pub(super) const OPERATORS: &[Sig] = &[
-    sig("@?", ARGUMENTS[0], BOOL, |a, c| exists::<false>(&[a, &[true.into()]].concat(), c)),
-    sig("@@", ARGUMENTS[0], BOOL, |a, c| matches::<false>(&[a, &[true.into()]].concat(), c)),
+    sig("@?", ARGUMENTS[0], BOOL, |a, c| exists::<false>(&silenced(a), c)),
+    sig("@@", ARGUMENTS[0], BOOL, |a, c| matches::<false>(&silenced(a), c)),
 ];
 
 pub(super) fn functions() -> impl Iterator<Item = Sig> {

@@ -1,19 +1,15 @@
 //! Regular expressions: `~`, the `regexp_` functions, `substring` with a pattern, and SIMILAR TO.
 
-use std::cell::RefCell;
-
 use super::args::*;
 use super::registry::*;
+use crate::recent::Recent;
 use crate::strings::regex::{Groups, Options, Regex};
 use crate::{Datum, Error, EvalContext, Interrupt, Result, SqlState, Type};
 
 type Ctx<'a> = EvalContext<'a>;
 
-/// Expressions that a thread keeps; the one that was not used for longest goes.
-const CACHE_MAX: usize = 32;
-
 thread_local! {
-    static CACHE: RefCell<Vec<(String, Options, Regex)>> = const { RefCell::new(Vec::new()) };
+    static CACHE: Recent<(String, Options, Regex), 32> = const { Recent::new() };
 }
 
 /// A pattern, or each of an array, as a row that also says that only ASCII characters have a case or belong
@@ -53,27 +49,10 @@ fn with_regex<R>(
     f: impl FnOnce(&Regex) -> Result<R>,
 ) -> Result<R> {
     let (pattern, options) = unpacked(pattern, options)?;
-    // Out of the cache while it is used: other work may come by on this thread.
-    let known = CACHE.with_borrow_mut(|c| {
-        let i = c.iter().position(|c| c.1 == options && c.0 == pattern)?;
-        Some(c.remove(i))
-    });
-    let entry = match known {
-        Some(entry) => entry,
-        None => (
-            check_pattern(pattern)?.to_owned(),
-            options,
-            Regex::new(pattern, options, &ctx.settings.interrupt)?,
-        ),
+    let compile = || {
+        Ok((check_pattern(pattern)?.to_owned(), options, Regex::new(pattern, options, &ctx.settings.interrupt)?))
     };
-    let result = f(&entry.2);
-    CACHE.with_borrow_mut(|c| {
-        if c.len() == CACHE_MAX {
-            c.remove(0);
-        }
-        c.push(entry);
-    });
-    result
+    Recent::with(&CACHE, |kept| kept.1 == options && kept.0 == pattern, compile, |_| true, |kept| f(&kept.2))
 }
 
 /// Refuses a pattern that is far too long for the states that one may have, before it is read. 2201B.

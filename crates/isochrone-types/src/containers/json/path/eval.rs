@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use super::{Accessor, LAST_LEVEL, Node, Path};
 use crate::containers::json::binary::Jsonb;
-use crate::containers::json::{Kind, compare_tokens, field, members, read, write};
+use crate::containers::json::{Kind, compare_tokens, element, field, length, members, read, write};
 use crate::scalars::datetime;
 use crate::text::parse_text;
 use crate::work::{Room, Text};
@@ -151,7 +151,7 @@ impl<'a> Scope<'a> {
 
     fn operand(&self, node: &Node, unwrap: bool) -> Result<Sequence<'a>> {
         let ((found, end), mut out) = (self.collect(node)?, self.sequence());
-        if end.is_err() || !unwrap {
+        if end.is_err() || !unwrap || found.items.iter().all(|item| item.kind() != Kind::Array) {
             return end.map(|()| found);
         }
         found.items.into_iter().try_for_each(|item| self.unwrapped(item, |item| out.push(item))).map(|()| out)
@@ -225,8 +225,8 @@ impl<'a> Scope<'a> {
         found.items.into_iter().try_for_each(|item| out.push(item)).and(end)
     }
 
-    fn lacks(&self, state: SqlState, message: &str) -> Result<()> {
-        if self.forgiving { Ok(()) } else { Err(Error::new(state, message)) }
+    fn lacks(&self, state: SqlState, message: impl std::fmt::Display) -> Result<()> {
+        if self.forgiving { Ok(()) } else { Err(Error::new(state, message.to_string())) }
     }
 
     fn access(&self, accessor: &Accessor, item: Item, out: &mut Sequence) -> Result<()> {
@@ -236,7 +236,7 @@ impl<'a> Scope<'a> {
                 Some(member) => out.push(member),
                 None => self.lacks(
                     SqlState::SQL_JSON_MEMBER_NOT_FOUND,
-                    &format!("JSON object does not contain key \"{key}\""),
+                    format_args!("JSON object does not contain key \"{key}\""),
                 ),
             },
             (Accessor::Key(_), _) => self.lacks(
@@ -281,14 +281,26 @@ impl<'a> Scope<'a> {
     }
 
     /// Of an array; anything else is an array of itself.
-    fn elements(&self, item: Item) -> Result<Sequence<'a>> {
-        let mut elements = self.sequence();
-        Scope { lax: true, ..*self }.unwrapped(item, |element| elements.push(element)).map(|()| elements)
+    fn size(&self, item: &Item) -> Result<usize> {
+        let array = (&*item.json, item.json.directory());
+        if item.kind() == Kind::Array { length(array, &self.context.settings.interrupt) } else { Ok(1) }
     }
 
-    fn subscripts(&self, all: &[(Node, Option<Node>)], item: Item, out: &mut Sequence) -> Result<()> {
-        let elements = self.elements(item)?;
-        let last = elements.items.len() as i64 - 1;
+    /// The element at a position below [`Scope::size`].
+    fn element(&self, item: &Item, at: i32) -> Result<Option<Item>> {
+        if item.kind() != Kind::Array {
+            return Ok(Some(item.clone()));
+        }
+        let found = element((&item.json, item.json.directory()), at, &self.context.settings.interrupt)?;
+        Ok(found.map(|value| item.part(value)))
+    }
+
+    fn subscripts(&self, all: &[(Node, Option<Node>)], mut item: Item, out: &mut Sequence) -> Result<()> {
+        if item.json.stored().len() == item.json.len() {
+            // Without a directory, each element would be found by a scan.
+            item.json = Jsonb::from(&*item.json);
+        }
+        let last = self.size(&item)? as i64 - 1;
         let position = |node| {
             let number =
                 Scope { last, ..*self }.single_number(node, false)?.and_then(|n| n.trunc(0).to_i64());
@@ -308,7 +320,9 @@ impl<'a> Scope<'a> {
                     "jsonpath array subscript is out of bounds",
                 )?;
             }
-            (from.max(0)..=to.min(last)).try_for_each(|at| out.push(elements.items[at as usize].clone()))?;
+            for at in from.max(0)..=to.min(last) {
+                self.element(&item, at as i32)?.map_or(Ok(()), |found| out.push(found))?;
+            }
         }
         Ok(())
     }
@@ -324,7 +338,7 @@ impl<'a> Scope<'a> {
                 "\"{}\"",
                 item.moment.as_ref().map_or(item.kind().name().to_owned(), |d| d.natural_type().sql_name())
             ),
-            "size" => self.elements(item)?.items.len().to_string(),
+            "size" => self.size(&item)?.to_string(),
             "abs" => item.number().ok_or_else(no_number)?.abs().to_string(),
             "floor" => item.number().ok_or_else(no_number)?.floor().checked()?.to_string(),
             "ceiling" => item.number().ok_or_else(no_number)?.ceil().checked()?.to_string(),
