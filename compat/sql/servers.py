@@ -41,7 +41,9 @@ class Client:
 
     def __init__(self, port, database="isochrone", zone="UTC"):
         options = f"-c timezone={zone} -c statement_timeout=10s"
-        self.address = f"host=127.0.0.1 port={port} user=root dbname={database} options='{options}'".encode()
+        # Only Isochrone would offer TLS, which would count against it in measurements.
+        target = f"host=127.0.0.1 port={port} user=root dbname={database} sslmode=disable"
+        self.address = f"{target} options='{options}'".encode()
         self.connection = None
 
     def close(self):

@@ -38,7 +38,8 @@ fn find(a: &[Datum], zoned: bool, any: bool, c: &Ctx<'_>) -> Result<(Vec<Datum>,
         }
         _ => return Err(Error::invalid_parameter("\"vars\" argument is not an object")),
     };
-    let parse = || Ok((a[1].clone(), Path::parse(&try_to_text(&a[1], &Type::Text, c.settings)?, c.settings)?));
+    let parse =
+        || Ok((a[1].clone(), Path::parse(&try_to_text(&a[1], &Type::Text, c.settings)?, c.settings)?));
     let is_small = |kept: &(Datum, Path)| kept.0.memory_bytes() <= KEPT_PATH_BYTES_MAX;
     let run = |kept: &(Datum, Path)| kept.1.find(document, variables, zoned, any, c);
     match Recent::with(&PATHS, |kept| kept.0 == a[1], parse, is_small, run)? {

@@ -50,7 +50,11 @@ fn with_regex<R>(
 ) -> Result<R> {
     let (pattern, options) = unpacked(pattern, options)?;
     let compile = || {
-        Ok((check_pattern(pattern)?.to_owned(), options, Regex::new(pattern, options, &ctx.settings.interrupt)?))
+        Ok((
+            check_pattern(pattern)?.to_owned(),
+            options,
+            Regex::new(pattern, options, &ctx.settings.interrupt)?,
+        ))
     };
     Recent::with(&CACHE, |kept| kept.1 == options && kept.0 == pattern, compile, |_| true, |kept| f(&kept.2))
 }
