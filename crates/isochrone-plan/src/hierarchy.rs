@@ -151,7 +151,7 @@ impl Plan {
         }
         let are_typed = params.len() == self.params().len()
             && params.iter().zip(self.params()).all(|(value, ty)| misfit(value, ty).is_none());
-        let values = Values { params: if are_typed { params } else { &[] }, settings };
+        let values = Values { params: if are_typed { params } else { &[] }, settings, session: None };
         let mut read = Vec::new();
         for scan in &self.members.scans {
             let kept = self.depth().run(|| scan.select(&|e| values.certain(e), settings));

@@ -39,6 +39,7 @@ use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
+use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::variables::FieldCollations;
 use isochrone_syntax::ast;
 use isochrone_syntax::compile;
@@ -200,15 +201,16 @@ impl Plan {
         self.tree.depth()
     }
 
-    /// Could other values of its parameters want another plan?
+    /// Could other values of its parameters or of settings want another plan?
     pub fn depends_on_values(&self) -> bool {
         !self.assumptions.list.is_empty()
     }
 
     /// Is it a plan for these values, which have the types of its parameters? One that was made for other values
     /// must not run unless it is (PAR1).
-    pub fn suits(&self, params: &[Datum], settings: &Settings) -> bool {
-        self.depth().run(|| self.assumptions.hold(costs::values::Values { params, settings }))
+    pub fn suits(&self, params: &[Datum], settings: &Settings, session: &SessionShared) -> bool {
+        let values = costs::values::Values { params, settings, session: Some(session) };
+        self.depth().run(|| self.assumptions.hold(values))
     }
 
     /// 42501 if the role that it was made for may not run it.

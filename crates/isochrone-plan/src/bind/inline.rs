@@ -10,6 +10,7 @@
 //!   INL2  Only statements that are to run are changed. Stored definitions record and print their calls.
 //!   INL3  A function that an index of the statement's tables names stays a call, so that the index matches.
 
+mod estimates;
 mod immutable;
 mod scalar;
 mod set;
@@ -120,6 +121,17 @@ impl Binder<'_> {
         call: &Call,
         judge: impl Fn(&mut Binder<'_>, BoundQuery) -> Option<R>,
     ) -> Option<R> {
+        // A scalar body is copied from the trial, into a plan that other sessions may share.
+        let (judged, is_session_bound) = self.try_any_body(call, judge)?;
+        (call.routine.set || !is_session_bound).then_some(judged)
+    }
+
+    /// The same, with whether the body has functions that belong to this session.
+    fn try_any_body<R>(
+        &mut self,
+        call: &Call,
+        judge: impl Fn(&mut Binder<'_>, BoundQuery) -> Option<R>,
+    ) -> Option<(R, bool)> {
         // After `set_config`, a call could find other names or have other privileges.
         if self.calls.sets_config || self.inlining.trials == TRIALS_MAX || !is_simple(call) {
             return None;
@@ -149,7 +161,6 @@ impl Binder<'_> {
             });
             Ok(judge(trial, query))
         });
-        // A scalar body is copied from the trial, into a plan that other sessions may share.
-        judged.ok()?.filter(|_| routine.set || !catalog.is_session_bound())
+        Some((judged.ok()??, catalog.is_session_bound()))
     }
 }

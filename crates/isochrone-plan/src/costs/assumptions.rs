@@ -1,4 +1,4 @@
-//! What a plan assumes of the values of its parameters.
+//! What a plan assumes of the values of its parameters, and of the settings that its conditions read.
 //!
 //! Invariant
 //!   PAR1  Whatever the planner learns from a parameter's value is recorded here. A plan that was made with

@@ -75,7 +75,11 @@ impl<'a> Estimates<'a> {
             prices: all
                 .filter(|_| informed)
                 .map_or(Prices::UNINFORMED, |all| Prices::informed(all.remote_share())),
-            values: Values { params, settings: binder.settings },
+            values: Values {
+                params,
+                settings: binder.settings,
+                session: binder.catalog.session().map(|s| &**s),
+            },
             tables,
             known,
             read: BTreeMap::new(),
@@ -153,14 +157,14 @@ impl<'a> Estimates<'a> {
                 conditions.iter().for_each(|e| e.visit_own(&mut |e| self.note_sort_key(e)));
             }
         }
-        if !self.informed || self.is_one_of_many || !conditions.iter().any(Expr::has_parameter) {
+        if !self.informed || self.is_one_of_many || !conditions.iter().any(|e| self.known.varies(e)) {
             return;
         }
         let mut by_columns: BTreeMap<BTreeSet<ColId>, Vec<Expr>> = BTreeMap::new();
         conditions.iter().for_each(|e| by_columns.entry(e.column_set()).or_default().push(e.clone()));
         let total = self.rows(table);
         for (cols, conditions) in
-            by_columns.into_iter().filter(|(_, all)| all.iter().any(Expr::has_parameter))
+            by_columns.into_iter().filter(|(_, all)| all.iter().any(|e| self.known.varies(e)))
         {
             let rows = total * self.all(&conditions, own);
             self.assume(Assumption::Rows { conditions, cols: Vec::from_iter(cols), total, rows });
@@ -215,6 +219,11 @@ impl<'a> Estimates<'a> {
             let of_key = Arc::new(of_text.of_sort_keys(collator));
             self.known.expressions.push((e.clone(), of_key));
         }
+    }
+
+    /// The run-time constant of this subplan computes this expression.
+    pub fn note_body(&mut self, number: usize, body: Expr) {
+        self.known.bodies.insert(number, body);
     }
 
     /// A new column has the values of this expression.

@@ -4,4 +4,5 @@ pub(crate) mod assumptions;
 pub mod cost;
 pub(crate) mod estimate;
 pub(crate) mod selectivity;
+pub(crate) mod settings;
 pub(crate) mod values;

@@ -3,6 +3,7 @@
 //! Columns are taken to be independent. Where nothing is known of one, [`guess`] answers. Nothing here fails,
 //! and no function of the statement is called on a sampled value.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -35,6 +36,8 @@ pub(crate) const ELEMENTS_UNKNOWN: f64 = 10.0;
 pub(crate) struct Distributions {
     pub columns: BTreeMap<ColId, Arc<ColumnStatistics>>,
     pub expressions: Vec<(Expr, Arc<ColumnStatistics>)>,
+    /// By the numbers of their subplans: what run-time constants compute from settings.
+    pub bodies: BTreeMap<usize, Expr>,
     /// A barrier may hide sampled rows. As in PostgreSQL, only comparisons of columns then look at their values.
     pub has_hidden_rows: bool,
 }
@@ -76,7 +79,7 @@ impl Selectivity<'_> {
             let is_upper = matches!(op, Comparison::Lt | Comparison::Le);
             let passing = self.known.of(key).and_then(|statistics| {
                 let inclusive = matches!(op, Comparison::Le | Comparison::Gt);
-                let below = statistics.below(&*self.values.of(value)?, inclusive);
+                let below = statistics.below(&*self.value(value)?, inclusive);
                 Some(if is_upper { below } else { 1.0 - statistics.null_fraction - below })
             });
             let at = ranges.iter().position(|(other, _)| *other == key).unwrap_or_else(|| {
@@ -99,6 +102,10 @@ impl Selectivity<'_> {
         part
     }
 
+    fn value<'e>(&self, e: &'e Expr) -> Option<Cow<'e, Datum>> {
+        self.known.expected(e, self.values)
+    }
+
     /// Of `key op value`, where only the key is of the row: the three.
     fn comparison<'e>(&self, e: &'e Expr) -> Option<(&'e Expr, Comparison, &'e Expr)> {
         let Kind::Compare(op, two) = &e.kind else { return None };
@@ -116,7 +123,7 @@ impl Selectivity<'_> {
             Kind::Compare(..) => {
                 let (key, op, value) = self.comparison(e)?;
                 let statistics = self.known.of(key)?;
-                let equal = statistics.equal(self.values.of(value).as_deref());
+                let equal = statistics.equal(self.value(value).as_deref());
                 if op == Comparison::Eq { equal } else { 1.0 - statistics.null_fraction - equal }
             }
             Kind::And(items) => self.all(items),
@@ -125,13 +132,13 @@ impl Selectivity<'_> {
             Kind::IsNull(x) => statistics(x)?.null_fraction,
             Kind::Is(x, Some(value)) => statistics(x)?.equal(Some(&Datum::Bool(*value))),
             Kind::Col(_) => statistics(e)?.equal(Some(&Datum::Bool(true))),
-            Kind::Distinct(two) => match (statistics(&two[0])?, self.values.of(&two[1]).as_deref()) {
+            Kind::Distinct(two) => match (statistics(&two[0])?, self.value(&two[1]).as_deref()) {
                 (statistics, Some(Datum::Null)) => 1.0 - statistics.null_fraction,
                 (statistics, value) => 1.0 - statistics.equal(value),
             },
             Kind::InList(x, list) => {
                 let statistics = statistics(x)?;
-                listed(list.iter().map(|item| statistics.equal(self.values.of(item).as_deref())))
+                listed(list.iter().map(|item| statistics.equal(self.value(item).as_deref())))
             }
             Kind::InSet(x, set) => {
                 let statistics = statistics(x)?;
@@ -139,7 +146,7 @@ impl Selectivity<'_> {
             }
             Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, two) => {
                 let statistics = statistics(&two[0])?;
-                match self.values.of(&two[1]).as_deref() {
+                match self.value(&two[1]).as_deref() {
                     Some(Datum::Array(array)) => {
                         listed(array.items.iter().map(|d| statistics.equal(Some(d))))
                     }
@@ -147,7 +154,7 @@ impl Selectivity<'_> {
                 }
             }
             Kind::Call(f, args) if matches!(f.name(), "~~" | "!~~") && !self.known.has_hidden_rows => {
-                let like = like(statistics(args.first()?)?, self.values.of(args.get(1)?)?.as_str()?)?;
+                let like = like(statistics(args.first()?)?, self.value(args.get(1)?)?.as_str()?)?;
                 if f.name() == "~~" { like } else { 1.0 - like }
             }
             _ => return None,

@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 
+use isochrone_catalog::session_state::SessionShared;
 use isochrone_types::function::like_range;
 use isochrone_types::{Category, Datum, EvalContext, Settings, Type, Volatility};
 
@@ -18,6 +19,8 @@ pub(crate) struct Values<'a> {
     /// Empty if they are not known.
     pub params: &'a [Datum],
     pub settings: &'a Settings,
+    /// For [`crate::costs::settings`].
+    pub session: Option<&'a SessionShared>,
 }
 
 /// Does it need nothing but parameters? `stable`: it may also depend on the time and on settings.

@@ -17,7 +17,7 @@ use crate::rel::Rel;
 
 /// A call stays if its body with the arguments would be deeper. The statement's stack was measured by its
 /// text, and has only a little to spare.
-const HEIGHT_MAX: usize = 12;
+pub(super) const HEIGHT_MAX: usize = 12;
 /// Calls stay once inlining has added so many nodes to a statement.
 const ADDED_NODES_MAX: usize = 20_000;
 
@@ -30,11 +30,16 @@ struct Template {
     settings_dependent: bool,
 }
 
+/// The result of a body that is one SELECT of one expression.
+pub(super) fn only_expression(call: &Call, trial: &mut Binder<'_>, query: BoundQuery) -> Option<Expr> {
+    let Rel::Project { input, mut exprs } = query.rel else { return None };
+    let (_, expr) = exprs.pop().filter(|_| matches!(*input, Rel::One) && query.out.len() == 1)?;
+    trial.cast_to(expr, call.result, CastContext::Assignment).ok()
+}
+
 impl Template {
     fn of(call: &Call, trial: &mut Binder<'_>, query: BoundQuery) -> Option<Template> {
-        let Rel::Project { input, mut exprs } = query.rel else { return None };
-        let (_, expr) = exprs.pop().filter(|_| matches!(*input, Rel::One) && query.out.len() == 1)?;
-        let expr = trial.cast_to(expr, call.result, CastContext::Assignment).ok()?;
+        let expr = only_expression(call, trial, query)?;
         let cannot_move = |e: &Expr| match &e.kind {
             Kind::Sub(_) => true,
             Kind::Const(value) => value.memory_bytes() > BODY_BYTES_MAX,
@@ -76,7 +81,7 @@ impl Template {
     }
 }
 
-fn is_within(e: &Expr, height: usize) -> bool {
+pub(super) fn is_within(e: &Expr, height: usize) -> bool {
     let mut fits = height > 0;
     e.children(&mut |child| fits = fits && is_within(child, height - 1));
     fits

@@ -190,6 +190,11 @@ impl Planner<'_, '_> {
                 let (slots, is_correlated) = (vec![slot(&node.cols, col)?], !outers.is_empty());
                 self.subs.push(SubPlan { node, slots, lazy: false, memo: None, is_correlated });
                 self.hoisted.push((self.subs.len() - 1, call.clone()));
+                if self.estimates.informed
+                    && let Some(body) = self.binder.for_estimates(call)
+                {
+                    self.estimates.note_body(self.subs.len() - 1, body);
+                }
                 self.subs.len() - 1
             }
         };

@@ -31,19 +31,19 @@ pub(crate) fn variant(
     params: &[Datum],
     plan: impl FnOnce(&mut Session) -> Result<Option<Arc<Planned>>, Error>,
 ) -> Result<Arc<Planned>, Error> {
-    let settings = session.settings.eval();
+    let (settings, state) = (session.settings.eval(), &*session.ctx.shared);
     let mode = settings.planner.cache_mode;
     if !shared.depends_on_values()
         || mode == PlanCacheMode::Generic
         || params.len() != shared.params().len()
         || params.iter().zip(shared.params()).any(|(value, ty)| misfit(value, ty).is_some())
-        || mode == PlanCacheMode::Auto && shared.suits(params, settings)
+        || mode == PlanCacheMode::Auto && shared.suits(params, settings, state)
     {
         return Ok(shared);
     }
     let known = Vec::from_iter(read(&shared.variants).iter().map(|(plan, _)| plan.clone()));
     if let Some(found) =
-        known.into_iter().find(|plan| mode == PlanCacheMode::Auto && plan.suits(params, settings))
+        known.into_iter().find(|plan| mode == PlanCacheMode::Auto && plan.suits(params, settings, state))
     {
         return Ok(found);
     }
