@@ -132,9 +132,9 @@ impl Binder<'_> {
             .names()
             .map(|names| names.snapshot.effective_roles(subject.role))
             .unwrap_or_default();
-        let mut all = Vec::new();
+        let (mut all, mut before) = (Vec::new(), None);
         for command in commands.chars() {
-            let mut permissive = Vec::new();
+            let (mut permissive, mut chosen) = (Vec::new(), Vec::new());
             for policy in &subject.table.row_security.policies {
                 let [using, check] = &policy.conditions;
                 if [command, '*'].contains(&policy.command)
@@ -142,13 +142,17 @@ impl Binder<'_> {
                     && let Some(condition) =
                         check.as_ref().filter(|_| written && command != 'r').or(using.as_ref())
                 {
-                    let condition = self.policy(subject, condition)?;
-                    if policy.restrictive {
-                        condition.into_conjuncts(&mut all)
-                    } else {
-                        permissive.push(condition)
-                    }
+                    chosen.push((policy.restrictive, condition));
                 }
+            }
+            // Policies FOR ALL say the same of both commands.
+            let own = Vec::from_iter(chosen.iter().map(|(restrictive, c)| (*restrictive, Arc::as_ptr(c))));
+            if before.replace(own.clone()) == Some(own) {
+                continue;
+            }
+            for (restrictive, condition) in chosen {
+                let condition = self.policy(subject, condition)?;
+                if restrictive { condition.into_conjuncts(&mut all) } else { permissive.push(condition) }
             }
             match permissive.len() {
                 0 | 1 => permissive.pop().unwrap_or(Expr::bool(false)).into_conjuncts(&mut all),

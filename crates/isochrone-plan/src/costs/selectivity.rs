@@ -23,6 +23,8 @@ const BOUND_UNKNOWN: f64 = 0.33;
 const RANGE_UNSEEN: f64 = 0.001;
 /// Items of a list that are looked up. The others count like them.
 const LIST_ITEMS_MAX: usize = 100;
+/// Keys whose lists of values are taken together. Those of further keys count as independent.
+const LISTED_KEYS_MAX: usize = 8;
 /// Operators that few rows are expected to satisfy.
 const SEARCH_OPERATORS: &[&str] = &[
     "~~", "~~*", "@>", "<@", "&&", "?", "?|", "?&", "@@", "@?", "%", "<%", "%>", "<<%", "%>>", "<<=", ">>=",
@@ -69,11 +71,21 @@ impl Selectivity<'_> {
     pub fn all<'e>(&self, conditions: impl IntoIterator<Item = &'e Expr>) -> f64 {
         let mut part = 1.0;
         let mut ranges: Vec<(&Expr, Bounds)> = Vec::new();
+        // Several lists of values for one key are not independent: the narrowest counts.
+        let mut lists: [Option<(&Expr, f64)>; LISTED_KEYS_MAX] = Default::default();
         for e in conditions {
             compile::step();
             let is_bound = |(_, op, _): &(_, _, _)| !matches!(op, Comparison::Eq | Comparison::Ne);
             let Some((key, op, value)) = self.comparison(e).filter(is_bound) else {
-                part *= self.one(e).map_or_else(|| guess(e), |part| part.clamp(0.0, 1.0));
+                let own = self.one(e).map_or_else(|| guess(e), |part| part.clamp(0.0, 1.0));
+                let place = self.listed_key(e).and_then(|key| {
+                    let place = lists.iter_mut().find(|at| at.is_none_or(|(other, _)| other.is_same(key)))?;
+                    Some(place.get_or_insert((key, 1.0)))
+                });
+                match place {
+                    Some((_, least)) => *least = least.min(own),
+                    None => part *= own,
+                }
                 continue;
             };
             let is_upper = matches!(op, Comparison::Lt | Comparison::Le);
@@ -99,7 +111,18 @@ impl Selectivity<'_> {
             };
             part *= if within > 1e-12 { within } else { RANGE_UNSEEN };
         }
-        part
+        part * lists.iter().flatten().map(|(_, least)| least).product::<f64>()
+    }
+
+    /// The key with statistics that a condition gives one value or a list of values.
+    fn listed_key<'e>(&self, e: &'e Expr) -> Option<&'e Expr> {
+        let key = match &e.kind {
+            Kind::Compare(Comparison::Eq, _) => self.comparison(e)?.0,
+            Kind::InList(x, _) | Kind::InSet(x, _) => &**x,
+            Kind::Quantified(QuantOp::Compare(Comparison::Eq), false, two) => &two[0],
+            _ => return None,
+        };
+        self.known.of(key).map(|_| key)
     }
 
     fn value<'e>(&self, e: &'e Expr) -> Option<Cow<'e, Datum>> {
