@@ -36,6 +36,8 @@ pub(super) struct Permissions {
     pub expects_target: bool,
     /// The columns of that relation, if it has policies.
     pub unrestricted: Option<Vec<ColId>>,
+    /// Policies apply to a table of the statement.
+    pub has_policies: bool,
 }
 
 /// A relation that a text names.

@@ -74,7 +74,13 @@ impl Binder<'_> {
                 )))
             });
         }
+        self.permissions.has_policies |= apply;
         apply
+    }
+
+    /// Do policies hide rows of any table of the statement?
+    pub(crate) fn is_under_policies(&self) -> bool {
+        self.permissions.has_policies
     }
 
     /// Binds the condition of a policy over a row. The first source is the table.

@@ -51,9 +51,10 @@ impl<'a> Estimates<'a> {
     pub fn new(binder: &Binder<'a>, params: &'a [Datum]) -> Estimates<'a> {
         let all = binder.catalog.names().map(|names| names.db.statistics());
         let (mut tables, mut informed, mut known) = (BTreeMap::new(), false, Distributions::default());
+        known.has_hidden_rows = binder.is_under_policies();
         for (table, _) in &binder.instances {
-            known.has_hidden_rows |= table.row_security.enabled
-                || table.plain_view().is_some_and(|view| view.option("security_barrier") == Some("true"));
+            known.has_hidden_rows |=
+                table.plain_view().is_some_and(|view| view.option("security_barrier") == Some("true"));
             if let Some(names) = binder.catalog.names().filter(|_| crate::hierarchy::is_hierarchy(table)) {
                 let mut known = names.snapshot.subtree(table.oid).into_iter().filter_map(|t| all?.get(t));
                 informed |=
