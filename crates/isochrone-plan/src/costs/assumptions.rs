@@ -15,7 +15,8 @@ use crate::expr::{ColId, Expr};
 use crate::physical::implies::{implies, normal};
 
 /// Numbers of rows want the same plan if they differ by less than this factor, after so many are added to both.
-const ROWS_FACTOR: f64 = 3.0;
+/// A plan has several such numbers, and their errors multiply.
+const ROWS_FACTOR: f64 = 2.0;
 const ROWS_SLACK: f64 = 10.0;
 
 /// One thing that a plan counts on.
