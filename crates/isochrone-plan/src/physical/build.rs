@@ -390,8 +390,8 @@ impl<'p, 'a> Planner<'p, 'a> {
             (node, predicates) = self.hash_lookup(node, predicates)?;
         }
         // An operator computes its run-time constants when it is opened, so their guard goes above it.
-        let has_values = predicates.iter().any(|p| p.any(&|e| matches!(e.kind, Kind::SubValue(..))));
-        let (above, below) = if has_values { (once, Vec::new()) } else { (Vec::new(), once) };
+        let (above, below) =
+            if predicates.iter().any(has_values) { (once, Vec::new()) } else { (Vec::new(), once) };
         node = self.gate(node, below)?;
         for group in
             <[_; 2]>::from(split_subqueries(predicates)).into_iter().filter(|group| !group.is_empty())
@@ -412,8 +412,9 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Puts conditions that need no row on a node.
     fn gate(&mut self, mut node: Node, conditions: Vec<Expr>) -> Result<Node, Error> {
-        let conditions = simplify(conditions, &self.estimates);
-        if !conditions.is_empty() {
+        // Those with run-time constants go below the others, which may guard them.
+        let groups: (Vec<Expr>, _) = simplify(conditions, &self.estimates).into_iter().partition(has_values);
+        for conditions in <[_; 2]>::from(groups).into_iter().filter(|group| !group.is_empty()) {
             let is_empty = conditions.iter().any(|p| matches!(p.kind, Kind::Const(_)));
             let condition = self.exprs(vec![Expr::and(conditions)], &[])?;
             node = self.over(node, |input| NodeOp::OneTimeFilter { input, condition });
@@ -423,6 +424,11 @@ impl<'p, 'a> Planner<'p, 'a> {
         }
         Ok(node)
     }
+}
+
+/// Has it run-time constants, or subqueries that are planned already?
+fn has_values(condition: &Expr) -> bool {
+    condition.any(&|e| matches!(e.kind, Kind::SubValue(..)))
 }
 
 /// Parts predicates that need subqueries from those that do not. One that may fail stays behind them if it was.

@@ -28,9 +28,12 @@ impl Planner<'_, '_> {
         let Flat { mut items, conditions, is_stored, .. } = self.flatten(rel, predicates, goal)?;
         let mut conjuncts = Vec::new();
         conditions.into_iter().for_each(|c| c.into_conjuncts(&mut conjuncts));
+        let mut tests = Vec::new();
         if self.applies(Rule::DeriveEqualities) {
             close_over_constants(&mut conjuncts);
-            compare_constants(&mut conjuncts);
+            let own =
+                items.iter().filter(|item| item.kind == JoinKind::Inner).flat_map(|item| &item.predicates);
+            tests = compare_constants(&Vec::from_iter(own.chain(&conjuncts)));
         }
         let mut is_guarded = false;
         let (mut plain, mut late): (Vec<Expr>, Vec<Expr>) = conjuncts.into_iter().partition(|p| {
@@ -63,6 +66,10 @@ impl Planner<'_, '_> {
             late.splice(..0, search.waiting);
             node
         };
+        // They would save the read of a row by its key no more than they cost.
+        if !matches!(&node.op, NodeOp::Scan(scan) if scan.point && scan.rows <= 1.0) {
+            late.append(&mut tests);
+        }
         self.filter(node, late)
     }
 

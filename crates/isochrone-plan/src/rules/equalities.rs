@@ -10,15 +10,17 @@ use crate::writes::references::alike;
 const COMPARED_MAX: usize = 64;
 
 /// `a = 5 AND a > $1` gives `5 > $1`, which can tell without a row that there is none.
-pub(crate) fn compare_constants(conjuncts: &mut Vec<Expr>) {
-    let is_given = |e: &Expr| matches!(e.kind, Kind::Const(_) | Kind::Param(_));
+pub(crate) fn compare_constants(conjuncts: &[&Expr]) -> Vec<Expr> {
+    let is_given = |e: &Expr| e.is_row_constant() && !e.has_outer();
     let mut derived = Vec::new();
-    for (at, p) in conjuncts.iter().enumerate().filter(|_| (2..=COMPARED_MAX).contains(&conjuncts.len())) {
+    for (at, p) in
+        conjuncts.iter().copied().enumerate().filter(|_| (2..=COMPARED_MAX).contains(&conjuncts.len()))
+    {
         let Kind::Compare(Comparison::Eq, two) = &p.kind else { continue };
         let Some(side) = two.iter().position(is_given) else { continue };
         let (value, column) = (&two[side], &two[1 - side]);
         let is_column = |e: &Expr| e.as_column().is_some() && e.is_same(column) && alike(e.ty, value.ty);
-        for (other, q) in conjuncts.iter().enumerate() {
+        for (other, q) in conjuncts.iter().copied().enumerate() {
             let (mut columns, mut is_simple) = (
                 0,
                 match q.kind {
@@ -41,7 +43,7 @@ pub(crate) fn compare_constants(conjuncts: &mut Vec<Expr>) {
             }
         }
     }
-    conjuncts.append(&mut derived);
+    derived
 }
 
 /// `a = b AND a = 5` gives `b = 5`: a second table gets a key, too.
