@@ -126,17 +126,9 @@ pub(crate) fn narrow_by_policies(rel: &mut Rel, predicates: &mut Vec<Expr>, poli
     narrow(rel, predicates, policies);
 }
 
-/// Takes the barrier off a table in a join whose conditions are all leakproof, so that its rows can be looked up.
-pub(crate) fn remove_needless(leaf: &mut Rel, own: &mut Vec<Expr>) {
-    // Its conditions stay with the scan: they must not run for each hidden row of another table.
-    if let Rel::Limit { input, limit: None, offset: None, .. } = leaf
-        && let Rel::Filter { input, predicates } = &mut **input
-        && let Rel::Table { cols, .. } = &**input
-        && predicates.iter().all(|p| p.refers_to(cols) && p.is_plain())
-    {
-        let mut conjuncts = Vec::new();
-        predicates.drain(..).for_each(|p| p.into_conjuncts(&mut conjuncts));
-        own.splice(..0, conjuncts);
-        *leaf = input.take();
-    }
+/// Of a barrier over one table: the table, and the conditions of its visible rows.
+pub(crate) fn around_table(rel: &mut Rel) -> Option<(&mut Rel, &mut Vec<Expr>)> {
+    let Rel::Limit { input, limit: None, offset: None, .. } = rel else { return None };
+    let Rel::Filter { input, predicates } = &mut **input else { return None };
+    matches!(**input, Rel::Table { .. }).then_some((&mut **input, predicates))
 }

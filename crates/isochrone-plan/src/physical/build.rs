@@ -359,7 +359,16 @@ impl<'p, 'a> Planner<'p, 'a> {
         let (below, above): (_, Vec<Expr>) = predicates.into_iter().partition(is_leakproof);
         // A vector index orders a table without evaluating the key, so it cannot fail on a hidden row (RL1).
         let is_for_index = goal.is_approximate && crate::physical::nearest::is_filtered_table(&input);
-        let may_enter = |key: &Expr| is_leakproof(key) || is_for_index && key.distance_operands().is_some();
+        // So does an ordered index, and nothing sorts the rows of a single table.
+        let table = match &*input {
+            Rel::Filter { input, .. } if !goal.order.is_empty() => self.table_ref(input),
+            _ => None,
+        };
+        let may_enter = |key: &Expr| {
+            is_leakproof(key)
+                || is_for_index && key.distance_operands().is_some()
+                || table.as_ref().is_some_and(|t| t.has_ordered_key(key))
+        };
         let inner = self.before_filter(goal, &above).through(|key| may_enter(key).then(|| key.clone()));
         let node = self.plan(*input, below, &inner)?;
         self.filter(node, above)

@@ -38,9 +38,16 @@ pub(super) fn inline(ctes: &mut [CteDef], roots: &mut [Root]) -> usize {
     inliner.operators_max / OPERATORS_PER_JOIN
 }
 
+/// The subqueries of its expressions do not count: they run once, or for each row in any case.
 fn streams(rel: &Rel) -> bool {
-    use Rel::{Filter, Join, Project, Table};
-    rel.count(&|r| !matches!(r, Table { .. } | Filter { .. } | Project { .. } | Join { .. })) == 0
+    use Rel::{Filter, Join, Limit, Project, Table};
+    // A security barrier is a limit without a count.
+    let mut all = matches!(
+        rel,
+        Table { .. } | Filter { .. } | Project { .. } | Join { .. } | Limit { limit: None, offset: None, .. }
+    );
+    rel.inputs(&mut |input| all = all && streams(input));
+    all
 }
 
 impl Inliner<'_> {

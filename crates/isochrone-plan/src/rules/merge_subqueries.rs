@@ -74,6 +74,7 @@ fn has_tables(rel: &Rel) -> bool {
     match rel {
         Rel::Table { .. } => true,
         Rel::Filter { input, .. } | Rel::Project { input, .. } => has_tables(input),
+        Rel::Limit { input, limit: None, offset: None, .. } => has_tables(input),
         Rel::Join { left, right, .. } => has_tables(left) || has_tables(right),
         _ => false,
     }

@@ -115,6 +115,12 @@ fn as_stored(value: Expr, index: &IndexDescriptor, n: usize) -> Expr {
 }
 
 impl TableRef {
+    /// Is an expression among the keys of an index that has an order?
+    pub(crate) fn has_ordered_key(&self, e: &Expr) -> bool {
+        let ordered = self.indexes.iter().filter(|index| !index.is_inverted);
+        ordered.flat_map(|index| &index.keys).any(|key| key.expr.is_same(e))
+    }
+
     /// Has an expression one value in all rows that meet the conditions?
     pub(super) fn is_fixed(&self, e: &Expr, conditions: &[&Expr]) -> bool {
         e.is_row_constant()

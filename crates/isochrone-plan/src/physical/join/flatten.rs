@@ -6,9 +6,9 @@
 use isochrone_types::Error;
 use isochrone_types::planner::Rule;
 
-use crate::barrier::{is_leakproof, remove_needless};
+use crate::barrier::{around_table, is_leakproof};
 use crate::expr::{ColId, Comparison, Expr, Kind};
-use crate::physical::build::Planner;
+use crate::physical::build::{Planner, split_subqueries};
 use crate::physical::goal::Goal;
 use crate::physical::hoist::calls::is_stable_call;
 use crate::physical::hoist::reads_row;
@@ -63,6 +63,17 @@ pub(super) struct Flat {
     pub is_stored: bool,
 }
 
+impl Flat {
+    /// Without its barrier, might an item's hidden rows reach a condition that is not leakproof (RL1)?
+    fn may_leak(&self, n: usize) -> bool {
+        let cols = self.items[n].rel.output();
+        let may_see = |p: &&Expr| self.items.len() == 1 || p.refers_to(&cols);
+        let of_items = self.items.iter().flat_map(|item| item.on.iter().chain(&item.predicates));
+        let own = self.items[n].on.iter().chain(&self.items[n].predicates);
+        !of_items.chain(&self.conditions).filter(may_see).chain(own).all(is_leakproof)
+    }
+}
+
 impl Planner<'_, '_> {
     pub(super) fn flatten(&mut self, rel: Rel, conditions: Vec<Expr>, goal: &Goal) -> Result<Flat, Error> {
         // What a computed table costs depends on the keys that reach it, so the written order counts.
@@ -70,23 +81,33 @@ impl Planner<'_, '_> {
         let reorders = is_stored && self.applies(Rule::ReorderOuterJoins);
         let mut flat = Flat { items: Vec::new(), conditions, reorders, is_stored };
         self.take_apart(rel, &mut flat, ITEMS_MAX, true)?;
-        let own = flat.items.iter().flat_map(|item| item.on.iter().chain(&item.predicates));
-        if flat.items.iter().any(|item| matches!(item.rel, Rel::Limit { .. }))
-            && own.chain(&flat.conditions).all(is_leakproof)
-        {
-            for item in &mut flat.items {
-                if let Rel::Limit { input, limit: None, offset: None, .. } = &mut item.rel
-                    && let Rel::Filter { predicates, .. } = &mut **input
-                {
-                    self.hoist_calls(predicates)?;
-                }
-                remove_needless(&mut item.rel, &mut item.predicates);
-            }
-        }
         if is_stored && flat.conditions.iter().any(Expr::has_subquery) {
             self.add_subqueries(&mut flat, goal)?;
         }
+        for n in 0..flat.items.len() {
+            if around_table(&mut flat.items[n].rel).is_some() && !flat.may_leak(n) {
+                let is_joined = flat.items.len() > 1;
+                self.remove_barrier(&mut flat.items[n], is_joined)?;
+            }
+        }
         Ok(flat)
+    }
+
+    /// Takes the barrier off a table of which no condition can tell, so that its rows can be looked up. What
+    /// hides its rows stays with the item: it runs before any other join, and for no row of another table.
+    fn remove_barrier(&mut self, item: &mut Item, is_joined: bool) -> Result<(), Error> {
+        let Some((table, hiding)) = around_table(&mut item.rel) else { return Ok(()) };
+        *hiding = self.conditions(std::mem::take(hiding))?;
+        let (cols, has_later) = (table.output(), is_joined && item.kind == JoinKind::Inner);
+        // A subquery that can become a join is better planned with its table alone.
+        let may_wait = |p: &Expr| has_later && !p.is_volatile() && subqueries::candidate(p).is_none();
+        if hiding.iter().all(|p| p.refers_to(&cols) && (p.is_plain() || may_wait(p))) {
+            let (plain, later) = split_subqueries(std::mem::take(hiding));
+            item.rel = table.take();
+            item.predicates.splice(..0, plain);
+            item.later = later;
+        }
+        Ok(())
     }
 
     /// `room`: the leaves that it may become.
