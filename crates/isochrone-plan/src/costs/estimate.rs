@@ -257,6 +257,12 @@ impl<'a> Estimates<'a> {
         Some(self.known.of(e)?.distinct.max(1.0))
     }
 
+    /// The part of the rows in which an expression has its most common value; 0 if no value stands out.
+    pub fn commonest(&self, e: &Expr) -> f64 {
+        let e = collated::parts(e).map_or(e, |(_, text)| text);
+        self.known.of(e).and_then(|statistics| statistics.common.first()).map_or(0.0, |(_, part)| *part)
+    }
+
     /// The part of the rows in which an expression is not NULL.
     pub fn present(&self, e: &Expr) -> f64 {
         self.known.of(e).map_or(1.0, |statistics| (1.0 - statistics.null_fraction).max(1e-6))

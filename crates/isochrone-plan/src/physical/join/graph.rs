@@ -6,6 +6,7 @@ use isochrone_types::Error;
 use isochrone_types::planner::Rule;
 
 use super::flatten::{Item, Origin};
+use crate::barrier::is_leakproof;
 use crate::costs::cost::ESTIMATE_MAX;
 use crate::costs::selectivity::guess;
 use crate::expr::{ColId, Comparison, Expr, Kind};
@@ -13,9 +14,11 @@ use crate::node::Node;
 use crate::physical::access::TableRef;
 use crate::physical::build::Planner;
 use crate::physical::goal::Goal;
+use crate::physical::hoist::reads_row;
 use crate::rel::{JoinKind, Rel};
 use crate::rules::conditions::implied;
 use crate::rules::equalities::{classes, column_pair};
+use crate::writes::references::alike;
 
 /// Of more columns that are all equal, only the written equalities are used.
 const CLASS_MAX: usize = 6;
@@ -54,6 +57,14 @@ pub(super) struct Leaf {
     total: f64,
     /// By how much it multiplies the rows of a set, before the graph's conditions.
     pub factor: f64,
+}
+
+impl Leaf {
+    /// The value that its predicates give an expression of its rows.
+    fn constant(&self, e: &Expr) -> Option<&Expr> {
+        let mut equalities = self.predicates.iter().filter_map(|p| p.equated(&self.cols));
+        equalities.find(|(own, _)| own.is_same(e)).map(|(_, value)| value)
+    }
 }
 
 /// A condition over several leaves, or over one that an outer join extends.
@@ -139,6 +150,52 @@ impl Graph {
         }
     }
 
+    /// The one leaf that an expression reads.
+    fn owner(&self, e: &Expr) -> Option<&Leaf> {
+        let set = self.set_of(e);
+        self.leaves.get(set.trailing_zeros() as usize).filter(|_| set.is_power_of_two())
+    }
+
+    fn constant(&self, e: &Expr) -> Option<&Expr> {
+        self.owner(e)?.constant(e)
+    }
+
+    /// `derive_equalities`: in `a LEFT JOIN b ON b.x = a.x WHERE a.x = 5`, all partners have `b.x = 5`. If
+    /// several rows want them, they are then read once. The graph has the leaves before the item.
+    fn pass_constants(&self, item: &mut Item) {
+        if self.leaves.iter().all(|leaf| leaf.factor < 2.0) {
+            return;
+        }
+        let cols = item.rel.output();
+        let pairs = item.on.iter().filter(|p| column_pair(p).is_some()).filter_map(|p| p.equated(&cols));
+        for (own, other) in pairs {
+            let value = self.constant(other).filter(|value| alike(own.ty, value.ty) && is_leakproof(value));
+            item.predicates.extend(value.map(|value| own.clone().equals(value.clone())));
+        }
+    }
+
+    /// What the predicates of other leaves say of the columns that equal this one, as conditions on it.
+    pub fn restrictions(&self, column: &Expr) -> Vec<Expr> {
+        let class = self.classes.iter().filter(|class| class.iter().any(|other| other.is_same(column)));
+        let mut all = Vec::new();
+        for other in class.flatten().filter(|other| !other.is_same(column)) {
+            let (Some(col), Some(leaf)) = (other.as_column(), self.owner(other)) else { continue };
+            // The cast of one integer may not hold another.
+            let is_cast =
+                |e: &Expr| matches!(&e.kind, Kind::Cast(from, _) if from.ty.is_integer() && reads_row(from));
+            let is_own = |e: &Expr| e.refers_to(&[col]) && e.is_over(&[col]) && !e.any(&is_cast);
+            for mut restriction in leaf.predicates.iter().filter_map(|p| implied(p, &is_own)) {
+                restriction.rewrite(&mut |e| {
+                    if matches!(e.kind, Kind::Col(_)) {
+                        *e = column.uncast().clone();
+                    }
+                });
+                restriction.into_conjuncts(&mut all);
+            }
+        }
+        all
+    }
+
     fn add(&mut self, expr: Expr, part: f64) {
         let sides = match &expr.kind {
             Kind::Compare(Comparison::Eq, two) => Some(two.each_ref().map(|side| self.set_of(side))),
@@ -196,7 +253,11 @@ impl Planner<'_, '_> {
             }
             graph.add(expr, part);
         }
-        for item in items {
+        for mut item in items {
+            if item.kind == JoinKind::Left && self.applies(Rule::DeriveEqualities) && self.estimates.informed
+            {
+                graph.pass_constants(&mut item);
+            }
             let leaf = self.leaf(item, &graph)?;
             graph.leaves.push(leaf);
         }
@@ -276,9 +337,13 @@ impl Planner<'_, '_> {
         let keys = Vec::from_iter(leaf.on.iter().filter_map(|p| p.equated(&leaf.cols)));
         let others: f64 = leaf.on.iter().filter(|p| p.equated(&leaf.cols).is_none()).map(guess).product();
         let outer = graph.total(leaf.needs);
-        let values = keys.iter().map(|(own, other)| self.values_of([(own, leaf.total), (other, outer)]));
+        let values = keys.iter().map(|(own, other)| match leaf.constant(own).and(graph.constant(other)) {
+            Some(_) => 1.0,
+            None => self.values_of([(own, leaf.total), (other, outer)]),
+        });
         let values = values.fold(1.0, |before, values| together(before, values, outer.min(leaf.total)));
-        let groups = self.estimates.groups(keys.iter().map(|(own, _)| *own), leaf.factor);
+        let varying = keys.iter().map(|(own, _)| *own).filter(|own| leaf.constant(own).is_none());
+        let groups = self.estimates.groups(varying, leaf.factor);
         let partners = leaf.factor / values * others;
         let matched = (groups / values).min(partners).min(1.0);
         let is_on_keys =
@@ -308,13 +373,7 @@ impl Planner<'_, '_> {
         for at in 0..graph.conditions.len() {
             let Condition { expr, sides: Some(sides), set, .. } = &graph.conditions[at] else { continue };
             let Kind::Compare(_, two) = &expr.kind else { continue };
-            let is_constant = |n: usize| {
-                let leaf = &graph.leaves[sides[n].trailing_zeros() as usize];
-                leaf.predicates
-                    .iter()
-                    .filter_map(|p| p.equated(&leaf.cols))
-                    .any(|(own, _)| own.is_same(&two[n]))
-            };
+            let is_constant = |n: usize| graph.constant(&two[n]).is_some();
             let [a, b] = sides.map(|side| graph.total(side));
             let values =
                 if (0..2).all(is_constant) { 1.0 } else { self.values_of([(&two[0], a), (&two[1], b)]) };

@@ -168,13 +168,25 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             if path.fraction < 1.0 {
                 // The rows that find partners need not be spread evenly.
                 let wasted = (path.rows - rows).max(0.0) * path.fraction;
-                path.cost = path.cost.penalized(wasted * self.planner.estimates.prices.point);
+                let prices = self.planner.estimates.prices;
+                let skew = rows * self.skew(goal, path.order);
+                path.cost = path.cost.penalized(wasted * prices.point + skew * prices.fetch);
             }
             if path.fraction < 1.0 || path.order.keys > 0 {
                 drivers.push(self.keep(path));
             }
         }
         Ok(drivers)
+    }
+
+    /// A group that must still be sorted is read to its end, and the first may be the largest. Gives the part
+    /// of the rows by which that one exceeds the average.
+    fn skew(&self, goal: &Goal, order: Order) -> f64 {
+        if order.keys == 0 || order.keys >= goal.order.len() {
+            return 0.0;
+        }
+        let parts = goal.order[..order.keys].iter().map(|key| self.planner.estimates.commonest(&key.expr));
+        (parts.product::<f64>() - 1.0 / order.groups).max(0.0)
     }
 
     /// A leaf in the order of the goal's first keys. About `factor` of its rows make one of the join.
@@ -194,8 +206,10 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
             own.rows.is_some() && (own.top.is_some() || own.order.iter().all(|k| is_leakproof(&k.expr)));
         let rel = leaf.rel.as_ref().filter(|_| !own.order.is_empty() && leaf.origin == Origin::From);
         let Some(rel) = rel.and_then(|rel| self.planner.copy(rel)) else { return Ok(None) };
+        // It begins where the rows of the join do, as on a later page.
+        let restrictions = graph.restrictions(&own.order[0].expr);
         let plan = if may_sort { Planner::sort } else { Planner::plan };
-        let node = self.planner.trial(|planner| plan(planner, rel, Vec::new(), &own))?;
+        let node = self.planner.trial(|planner| plan(planner, rel, restrictions, &own))?;
         Ok((node.order.keys > 0).then_some(node))
     }
 
