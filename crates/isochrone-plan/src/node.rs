@@ -654,6 +654,22 @@ impl Node {
         }
     }
 
+    /// Adds the scans whose keys need nothing but outer columns and parameters. If it runs for many rows,
+    /// those are read ahead for all of them.
+    pub fn first_scans<'n>(&'n self, out: &mut Vec<&'n Scan>) {
+        match &self.op {
+            _ if self.invariant => {}
+            NodeOp::Scan(scan) => {
+                let is_plain = !scan.spans.is_empty() && !scan.skips && scan.lock == Lock::None;
+                out.extend((is_plain && scan.condition.iter().any(Expr::has_outer)).then_some(&**scan));
+            }
+            // Partitions are chosen and locked by each run.
+            NodeOp::Append(_) => {}
+            NodeOp::Lateral { left, .. } | NodeOp::Recursive { left, .. } => left.first_scans(out),
+            _ => self.inputs().into_iter().for_each(|input| input.first_scans(out)),
+        }
+    }
+
     /// The inputs.
     pub fn inputs(&self) -> Vec<&Node> {
         match &self.op {

@@ -5,10 +5,10 @@
 
 use std::ops::Range;
 
-use isochrone_kv::{BatchRead, Lock, ScanOptions};
+use isochrone_kv::{BatchRead, ScanOptions};
 use isochrone_plan::batch::{Batch, LOOKUP_ROWS};
 use isochrone_plan::expr::{Expr, Kind};
-use isochrone_plan::node::{ApplyItem, Node, NodeOp, Scan};
+use isochrone_plan::node::{ApplyItem, Node};
 use isochrone_plan::scalar::eval::RowRef;
 
 use crate::operators::scan::columns_of;
@@ -63,21 +63,6 @@ pub(crate) async fn for_node(
     }
 }
 
-/// The scans whose keys need nothing but outer columns and parameters.
-fn first_scans<'n>(node: &'n Node, out: &mut Vec<&'n Scan>) {
-    match &node.op {
-        _ if node.invariant => {}
-        NodeOp::Scan(scan) => {
-            let is_plain = !scan.spans.is_empty() && !scan.skips && scan.lock == Lock::None;
-            out.extend((is_plain && scan.condition.iter().any(Expr::has_outer)).then_some(&**scan));
-        }
-        // Partitions are chosen and locked by each run.
-        NodeOp::Append(_) => {}
-        NodeOp::Lateral { left, .. } | NodeOp::Recursive { left, .. } => first_scans(left, out),
-        _ => node.inputs().into_iter().for_each(|input| first_scans(input, out)),
-    }
-}
-
 async fn announce(
     node: &Node,
     binds: &[(usize, usize)],
@@ -85,7 +70,7 @@ async fn announce(
     x: &mut Exec<'_>,
 ) {
     let mut scans = Vec::new();
-    first_scans(node, &mut scans);
+    node.first_scans(&mut scans);
     for scan in scans {
         let (prefix, mut keys, mut ranges) = (&scan.reader.index_prefix, Vec::new(), Vec::new());
         for row in rows.clone() {

@@ -9,6 +9,7 @@ use isochrone_types::Error;
 use isochrone_types::planner::{Method, Rule};
 
 use crate::barrier::is_leakproof;
+use crate::batch::LOOKUP_ROWS;
 use crate::costs::cost::{self, Cost};
 use crate::expr::{ColId, Comparison, Expr, Kind, Sub};
 use crate::node::{Node, NodeOp};
@@ -162,6 +163,16 @@ impl Planner<'_, '_> {
         let rows = (input.rows / distinct).max(1.0);
         let cost = Cost { startup: 0.0, total: rows, shared, ..input.cost };
         Node { rows, cost, ..self.over(input, |input| NodeOp::HashLookup { input, keys, values }) }
+    }
+
+    /// What one run of a plan costs if it is one of many, and the latency that a batch of them shares.
+    pub(crate) fn batched(&self, node: &Node) -> (Cost, f64) {
+        let mut scans = Vec::new();
+        node.first_scans(&mut scans);
+        let requests = scans.iter().map(|scan| if scan.index == 0 || scan.covering { 1.0 } else { 2.0 });
+        let latency = (requests.sum::<f64>() * self.estimates.prices.round_trip).min(node.cost.total);
+        let total = node.cost.total - latency + latency / LOOKUP_ROWS as f64;
+        (Cost { startup: (node.cost.startup - latency).max(0.0), total, ..node.cost }, latency)
     }
 
     /// Plans a tree that runs for each row of the columns that it refers to.

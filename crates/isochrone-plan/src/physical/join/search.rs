@@ -393,10 +393,12 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
                 rel.map(|rel| self.planner.trial(|planner| planner.plan_correlated(rel))).transpose()?;
             let gains =
                 |cost: Cost| (cost.weight() + cost.shared - whole.shared) * KEYED_GAIN_MIN < whole.weight();
-            self.reruns.insert(key, plan.filter(|(node, _)| is_only_way || gains(node.cost)));
+            let plan = plan.filter(|(node, _)| is_only_way || gains(self.planner.batched(node).0));
+            self.reruns.insert(key, plan);
         }
         Ok(self.reruns[&key].as_ref().map(|(node, _)| {
-            let cost = node.cost.plus(cost::OPEN).times(outer.rows);
+            let (each, latency) = self.planner.batched(node);
+            let cost = each.plus(cost::OPEN).times(outer.rows) + Cost::of(latency).blocking();
             // No statistics say how many groups pass HAVING, so the runs may not end early.
             let may_run_for_all = !is_only_way && leaf.kind != JoinKind::Left && filters_groups(node);
             if may_run_for_all { cost.blocking() } else { cost }
