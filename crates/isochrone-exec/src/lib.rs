@@ -7,7 +7,7 @@
 //! * `ops` operators; `scan` reading tables, within `spans`; `join`, `lookup`; `segments` input that is partly sorted
 //! * `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
-//! * `memo` answers of correlated subqueries; `pushdown` long scans, at the shards
+//! * `subquery` answers of subqueries, and `memo` those of correlated ones; `pushdown` long scans, at the shards
 //! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one
 //!   row
 //! * `append` reads the partitions or children of a table, and `hierarchy` changes them
@@ -54,7 +54,7 @@ use isochrone_base::memory::Account;
 use isochrone_base::row::ColumnSet;
 use isochrone_catalog::relation::{CatalogView, Sequences};
 use isochrone_kv::{BoxFuture, KvStore, Lock};
-use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::batch::Batch;
 use isochrone_plan::expr::{Expr, Kind, SubKind};
 use isochrone_plan::node::{ApplyItem, Exprs, Reserve};
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, SubAnswer, eval};
@@ -64,7 +64,7 @@ use isochrone_syntax::stack::{Deep, Depth, Tree};
 use isochrone_types::output::RowSink;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, fit};
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 
 use operators::ops::Op;
 
@@ -326,62 +326,9 @@ impl<'a> Exec<'a> {
         let stops_early = matches!(kind, SubKind::Exists) && self.plan.subs[number].node.has_effects;
         let outer =
             std::mem::replace(&mut self.state.demand, if stops_early { 1 } else { operators::demand::ALL });
-        let answer = self.answer_sub(number, kind).await;
+        let answer = operators::subquery::answer(number, kind, self).await;
         self.state.demand = outer;
         answer
-    }
-
-    async fn answer_sub(&mut self, number: usize, kind: &SubKind) -> Result<SubAnswer, Error> {
-        let plan = self.plan;
-        let sub = &plan.subs[number];
-        let mut op = operators::repeat::Scoped::new(&sub.node);
-        let mut rows: Vec<Vec<Datum>> = Vec::new();
-        let mut charged = 0;
-        while let Some(b) = op.next(&sub.node, self).await? {
-            if matches!(kind, SubKind::Exists) {
-                if !b.is_empty() {
-                    op.close(self);
-                    return Ok(SubAnswer::Value(Datum::Bool(true)));
-                }
-                continue;
-            }
-            let bytes = b.memory_bytes() + b.len() * ROW_BYTES;
-            charged += bytes;
-            self.state.charge(bytes)?;
-            for r in 0..b.len() {
-                rows.push(sub.slots.iter().map(|s| b.get(*s, r).clone()).collect());
-            }
-        }
-        op.close(self);
-        Ok(match kind {
-            SubKind::Exists => SubAnswer::Value(Datum::Bool(false)),
-            SubKind::Scalar => {
-                if rows.len() > 1 {
-                    return Err(Error::new(
-                        SqlState::CARDINALITY_VIOLATION,
-                        "more than one row returned by a subquery used as an expression",
-                    ));
-                }
-                self.state.release(charged);
-                SubAnswer::Value(rows.pop().and_then(|mut r| r.pop()).unwrap_or_default())
-            }
-            SubKind::Array(element) => {
-                let items = rows.into_iter().filter_map(|mut r| r.pop()).map(Ok);
-                SubAnswer::Value(isochrone_types::containers::array::construct(
-                    *element,
-                    items,
-                    self.eval.settings,
-                )?)
-            }
-            SubKind::In | SubKind::Quantified(..) => {
-                // The set has the rows once more.
-                self.state.charge(rows.len() * (sub.slots.len() * size_of::<Datum>() + ROW_BYTES))?;
-                let has_null = rows.iter().any(|r| r.iter().any(Datum::is_null));
-                let set: FxHashSet<Vec<Datum>> =
-                    rows.iter().filter(|r| !r.iter().any(Datum::is_null)).cloned().collect();
-                SubAnswer::Rows { rows, set, has_null }
-            }
-        })
     }
 
     /// Evaluates expressions over a row, running the subqueries that they need.

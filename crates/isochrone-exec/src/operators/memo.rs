@@ -56,7 +56,11 @@ pub(crate) fn key(sub: usize, x: &Exec<'_>) -> Option<Key> {
 /// Keeps an answer, if there is room. `rows_bytes`: what its rows take.
 pub(crate) fn remember(key: Key, answer: SubAnswer, rows_bytes: usize, x: &mut Exec<'_>) {
     let state = &mut *x.state;
-    let own = if let SubAnswer::Value(value) = &answer { value.memory_bytes() } else { rows_bytes };
+    let own = match &answer {
+        SubAnswer::Value(value) => value.memory_bytes(),
+        SubAnswer::Rows(rows) => rows_bytes + rows.stored_bytes(),
+        SubAnswer::Pending(_) => 0,
+    };
     let bytes = own + key.1.iter().map(Datum::memory_bytes).sum::<usize>() + 4 * ROW_BYTES;
     let bytes_max = BYTES_MAX.min(state.memory.budget().share() / MEMORY_PART);
     let before = state.transient();

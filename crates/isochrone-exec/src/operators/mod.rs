@@ -23,4 +23,5 @@ pub(crate) mod sorter;
 pub(crate) mod spans;
 pub(crate) mod spool;
 pub(crate) mod stored;
+pub(crate) mod subquery;
 pub(crate) mod window;

@@ -10,10 +10,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_catalog::relation::Sequences;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, cast, compare};
-use rustc_hash::FxHashSet;
 
 use crate::batch::{BATCH_BYTES, Batch};
 use crate::expr::{Comparison, Expr, Function, Kind, QuantOp, SubKind};
+use crate::scalar::sub_rows::{self, SubRows};
 
 /// The answer of a subquery.
 #[derive(Debug)]
@@ -21,14 +21,7 @@ pub enum SubAnswer {
     /// A scalar, an array, or EXISTS.
     Value(Datum),
     /// The rows of IN and ANY.
-    Rows {
-        /// In order.
-        rows: Vec<Vec<Datum>>,
-        /// Those without NULL.
-        set: FxHashSet<Vec<Datum>>,
-        /// Has some row a NULL?
-        has_null: bool,
-    },
+    Rows(Box<SubRows>),
     /// It has not run. An evaluation that reaches it sets the flag and fails, and is repeated after the run.
     Pending(AtomicBool),
 }
@@ -152,34 +145,23 @@ pub fn sub_value(
     answer: &SubAnswer,
     cx: &EvalCx<'_>,
 ) -> Result<Datum, Error> {
-    let (rows, set, has_null) = match answer {
+    let rows = match answer {
         SubAnswer::Value(d) => return Ok(d.clone()),
-        SubAnswer::Rows { rows, set, has_null } => (rows, set, *has_null),
+        SubAnswer::Rows(rows) => rows,
         SubAnswer::Pending(is_reached) => {
             is_reached.store(true, Relaxed);
             return Err(Error::internal("a subquery is pending"));
         }
     };
-    match kind {
-        SubKind::Quantified(op, all) => quantified(op, *all, &left[0], rows.iter().map(|r| &r[0]), cx),
-        _ => {
-            if rows.is_empty() {
-                return Ok(Datum::Bool(false));
-            }
-            let left_null = left.iter().any(Datum::is_null);
-            if !left_null && set.contains(left) {
-                return Ok(Datum::Bool(true));
-            }
-            if !left_null && !has_null {
-                return Ok(Datum::Bool(false));
-            }
-            cx.eval.settings.interrupt.check()?;
-            // NULLs: unknown, unless every row differs in a column where neither side is NULL.
-            let open =
-                rows.iter().any(|r| r.iter().zip(left).all(|(a, b)| a.is_null() || b.is_null() || a == b));
-            Ok(if open { Datum::Null } else { Datum::Bool(false) })
-        }
-    }
+    let interrupt = &cx.eval.settings.interrupt;
+    let SubKind::Quantified(op, all) = kind else { return rows.has(left, interrupt).map(bool3) };
+    let mut undecided = Some(*all);
+    let is_decided = sub_rows::any(rows.listed.as_ref(), interrupt, |row| {
+        let holds = quant(op, &left[0], &row[0], cx)?;
+        undecided = holds.and(undecided);
+        Ok(holds == Some(!*all))
+    })?;
+    Ok(bool3(if is_decided { Some(!*all) } else { undecided }))
 }
 
 /// The value of an expression.

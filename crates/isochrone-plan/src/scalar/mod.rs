@@ -6,3 +6,4 @@ pub(crate) mod decimal;
 pub mod deparse;
 pub mod eval;
 pub mod filter;
+pub mod sub_rows;
