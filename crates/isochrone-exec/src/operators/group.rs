@@ -1,27 +1,26 @@
 //! Grouping, by a hash table. When that does not fit, rows of further groups are sorted by the hash of their keys, and grouped a few at
-//! a time afterwards (OP5). The groups that are in memory stay there, so what they go on collecting must fit, such as lists. The
-//! values of DISTINCT aggregates need not.
+//! a time afterwards (OP5). The groups that are in memory stay there, and the values that they would go on collecting are
+//! `put_off`, as are those of aggregates with ORDER BY. `results` makes their rows.
 
-mod distinct;
-
-use std::cmp::Ordering;
-use std::collections::VecDeque;
+mod put_off;
+mod results;
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch, ROW_BYTES};
 use isochrone_plan::expr::Expr;
-use isochrone_plan::node::{AggregateNode, Node, NodeOp, SortNodeKey};
+use isochrone_plan::node::{AggregateNode, Node, NodeOp};
 use isochrone_plan::rel::GroupingSet;
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
 use isochrone_types::pushdown::Output;
-use isochrone_types::{AggState, Datum, Error, Interrupt};
+use isochrone_types::{AggState, Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use self::distinct::PutOff;
+use self::put_off::PutOff;
+use self::results::Results;
 use crate::Exec;
 use crate::operators::fold::Folding;
 use crate::operators::pushdown::translate;
 use crate::operators::segments::Segments;
-use crate::operators::sorter::{Sorted, Sorter, compare_values, hash_key, sorted};
+use crate::operators::sorter::{Sorted, Sorter, hash_key};
 
 /// Bytes after which a grouping pays for what it keeps: a row may bring large values.
 const UNPAID_BYTES: usize = 256 << 10;
@@ -34,50 +33,17 @@ struct Group {
     states: Vec<AggState>,
     /// Empty where no aggregate is DISTINCT.
     distinct: Vec<FxHashSet<Vec<Datum>>>,
-    /// Arguments and sort keys of aggregates with ORDER BY; empty where there are none.
-    ordered: Vec<Vec<(Vec<Datum>, Vec<Datum>)>>,
 }
 
 impl Group {
     fn new(key: Vec<Datum>, aggregates: &[AggregateNode]) -> Group {
-        let for_all = |wanted: bool| if wanted { aggregates.len() } else { 0 };
-        let distinct = for_all(aggregates.iter().any(|a| a.distinct));
-        let ordered = for_all(aggregates.iter().any(|a| !a.order.is_empty()));
+        let distinct = if aggregates.iter().any(|a| a.distinct) { aggregates.len() } else { 0 };
         Group {
             key,
             same_hash: None,
             states: aggregates.iter().map(|a| a.spec.init()).collect(),
             distinct: (0..distinct).map(|_| FxHashSet::default()).collect(),
-            ordered: (0..ordered).map(|_| Vec::new()).collect(),
         }
-    }
-
-    /// Takes the arguments that the i-th aggregate has put off, in the order in which it is to see them.
-    fn take_sorted(
-        &mut self,
-        i: usize,
-        a: &AggregateNode,
-        interrupt: &Interrupt,
-    ) -> Result<impl Iterator<Item = Vec<Datum>> + use<>, Error> {
-        let (mut rows, keys): (Vec<_>, Vec<_>) = match a.order.is_empty() {
-            true => (Vec::from_iter(std::mem::take(&mut self.distinct[i])), Vec::new()),
-            false => std::mem::take(&mut self.ordered[i]).into_iter().unzip(),
-        };
-        let order = sorted(rows.len(), interrupt, |r, s| {
-            let (r, s) = (r as usize, s as usize);
-            let by_keys = keys.get(r).map(|key| compare_keys(&a.order, key, &keys[s]));
-            let args = rows[r].iter().zip(&rows[s]).filter(|_| a.distinct);
-            let mut orders = by_keys.into_iter().chain(args.map(|(x, y)| compare_values(x, y, false, false)));
-            orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
-        })?;
-        let is_distinct = a.distinct;
-        Ok(order.into_iter().map(move |r| {
-            let mut args = std::mem::take(&mut rows[r as usize]);
-            if is_distinct {
-                remove_sort_keys(&mut args);
-            }
-            args
-        }))
     }
 
     /// What a group costs before it has seen a row: itself, its key, its place in the map, its lists.
@@ -93,6 +59,11 @@ fn is_sorted(a: &AggregateNode) -> bool {
     !a.order.is_empty() || a.distinct && a.spec.depends_on_order()
 }
 
+/// Is its result made of all its arguments?
+fn collects(a: &AggregateNode) -> bool {
+    matches!(a.spec.name, "string_agg" | "array_agg") || a.spec.name.starts_with("json")
+}
+
 fn remove_sort_keys(args: &mut [Datum]) {
     for arg in args.iter_mut().filter(|arg| matches!(arg, Datum::Record(_))) {
         *arg = isochrone_types::containers::record::unkeyed(arg).clone();
@@ -105,20 +76,13 @@ fn kept(a: &AggregateNode, state: &AggState, args: &[Datum]) -> usize {
         // The text grows, and is copied once.
         "string_agg" => 2 * args.iter().map(Datum::extent).sum::<usize>(),
         // Its list is half empty after it has grown.
-        name if name == "array_agg" || name.starts_with("json") => {
-            args.iter().map(|d| d.memory_bytes() + size_of::<Datum>()).sum()
-        }
+        _ if collects(a) => args.iter().map(|d| d.memory_bytes() + size_of::<Datum>()).sum(),
         "min" | "max" => {
             let new = args.iter().map(Datum::extent).sum::<usize>();
             new.saturating_sub(state.memory_bytes())
         }
         _ => 0,
     }
-}
-
-fn compare_keys(keys: &[SortNodeKey], a: &[Datum], b: &[Datum]) -> Ordering {
-    let mut orders = keys.iter().zip(a).zip(b).map(|((k, a), b)| compare_values(a, b, k.desc, k.nulls_first));
-    orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }
 
 /// The groups that are in memory.
@@ -137,7 +101,8 @@ struct Groups<'p> {
     folded: FxHashMap<[usize; 2], Folding>,
     /// The arguments of the last row that those have yet to take in, since they may have to wait.
     unfolded: Vec<([usize; 2], Vec<Datum>)>,
-    /// Once there is no room, if an aggregate is DISTINCT.
+    /// There is no room for further values.
+    is_full: bool,
     put_off: Option<Box<PutOff>>,
 }
 
@@ -157,6 +122,7 @@ impl<'p> Groups<'p> {
             args,
             folded,
             unfolded,
+            is_full: false,
             put_off: None,
         }
     }
@@ -180,9 +146,7 @@ impl<'p> Groups<'p> {
         let has_room = x.keep(self.charged, bytes)?;
         if !has_room {
             x.state.charge(bytes)?;
-            if self.put_off.is_none() && self.aggregates.iter().any(|a| a.distinct) {
-                self.put_off = Some(Box::new(PutOff::new(self.aggregates)));
-            }
+            self.is_full = true;
         }
         self.charged += bytes;
         self.put_off.iter_mut().try_for_each(|put_off| put_off.flush(x))?;
@@ -195,19 +159,10 @@ impl<'p> Groups<'p> {
         self.unpaid + self.put_off.as_ref().map_or(0, |put_off| put_off.bytes) >= UNPAID_BYTES
     }
 
-    /// Gives the DISTINCT aggregates the values that were put off.
-    async fn catch_up(&mut self, put_off: PutOff, x: &mut Exec<'_>) -> Result<(), Error> {
-        let update = |[at, i]: [usize; 2], args: &mut [Datum]| {
-            let (a, state) = (&self.aggregates[i], &mut self.all[at].states[i]);
-            remove_sort_keys(args);
-            state.update(&args[..a.args.len()])
-        };
-        put_off.drain(update, x).await
-    }
-
     /// Adds a row to a group.
     #[inline]
     fn update(&mut self, at: usize, row: RowRef<'_>, cx: &EvalCx<'_>) -> Result<(), Error> {
+        let has_others = self.all.len() > 1;
         let (g, args) = (&mut self.all[at], &mut self.args);
         for (i, a) in self.aggregates.iter().enumerate() {
             if let Some(f) = &a.filter
@@ -227,29 +182,23 @@ impl<'p> Groups<'p> {
             for e in &a.args {
                 args.push(eval(e, row, cx)?);
             }
-            if a.distinct {
-                if g.distinct[i].contains(args) {
-                    continue;
-                }
-                if let Some(put_off) = self.put_off.as_mut().filter(|_| !is_sorted(a) && a.fold.is_none()) {
-                    put_off.push([at, i], args);
-                    continue;
-                }
+            if a.distinct && g.distinct[i].contains(args) {
+                continue;
+            } else if a.distinct && !self.is_full {
                 self.unpaid += args.iter().map(Datum::memory_bytes).sum::<usize>() + ROW_BYTES;
                 g.distinct[i].insert(args.clone());
-                if a.order.is_empty() {
-                    remove_sort_keys(args);
-                    if is_sorted(a) {
-                        self.unpaid += kept(a, &g.states[i], args);
-                        continue;
-                    }
-                }
             }
-            if !a.order.is_empty() {
-                let by = a.order.iter().map(|k| eval(&k.expr, row, cx)).collect::<Result<Vec<_>, _>>()?;
-                self.unpaid += args.iter().chain(&by).map(Datum::memory_bytes).sum::<usize>() + 2 * ROW_BYTES;
-                g.ordered[i].push((args.clone(), by));
+            // The values of a single group must fit in the end anyway.
+            if is_sorted(a) || self.is_full && (a.distinct || has_others && collects(a)) {
+                for key in &a.order {
+                    args.push(eval(&key.expr, row, cx)?);
+                }
+                args.rotate_right(a.order.len());
+                let put_off = self.put_off.get_or_insert_with(|| Box::new(PutOff::new(self.aggregates)));
+                put_off.push([at, i], args.drain(..))?;
                 continue;
+            } else if a.distinct {
+                remove_sort_keys(args);
             }
             if a.fold.is_some() {
                 self.unfolded.push(([at, i], args.clone()));
@@ -274,28 +223,6 @@ impl<'p> Groups<'p> {
         Ok(())
     }
 
-    /// The results of users' aggregates, group by group.
-    async fn finish_folds(&mut self, x: &mut Exec<'_>) -> Result<Vec<Datum>, Error> {
-        let (aggregates, mut results) = (self.aggregates, Vec::new());
-        self.fold(x).await?;
-        for at in 0..self.all.len() {
-            for (i, a) in aggregates.iter().enumerate() {
-                let Some(fold) = &a.fold else { continue };
-                if is_sorted(a) {
-                    let rows = self.all[at].take_sorted(i, a, &x.eval.settings.interrupt)?;
-                    self.unfolded.extend(rows.map(|args| ([at, i], args)));
-                }
-                self.fold(x).await?;
-                let state = self.folded.remove(&[at, i]).unwrap_or_default();
-                let result = state.result(fold, a.args.len(), x).await?;
-                self.unpaid += result.memory_bytes().saturating_sub(state.bytes());
-                self.pay(x)?;
-                results.push(result);
-            }
-        }
-        Ok(results)
-    }
-
     /// Adds what a shard has made of some rows ([`Output::Groups`]), of so many keys.
     fn merge(&mut self, partial: &Batch, keys: usize) -> Result<(), Error> {
         for r in 0..partial.len() {
@@ -314,50 +241,13 @@ impl<'p> Groups<'p> {
         }
         Ok(())
     }
-
-    /// Their rows, of so many keys. `folded` is what [`Groups::finish_folds`] gave.
-    fn finish(self, keys: usize, folded: Vec<Datum>, x: &Exec<'_>) -> Result<VecDeque<Batch>, Error> {
-        let mut folded = folded.into_iter();
-        drop(self.by_hash);
-        let aggregates = self.aggregates;
-        let mut out = VecDeque::new();
-        let mut batch = Batch::empty(keys + aggregates.len());
-        let interrupt = &x.eval.settings.interrupt;
-        for mut g in self.all {
-            interrupt.check()?;
-            let mut row = std::mem::take(&mut g.key);
-            for (i, state) in std::mem::take(&mut g.states).into_iter().enumerate() {
-                if aggregates[i].fold.is_some() {
-                    row.extend(folded.next());
-                    continue;
-                }
-                let mut state = state;
-                if is_sorted(&aggregates[i]) {
-                    for args in g.take_sorted(i, &aggregates[i], interrupt)? {
-                        interrupt.check()?;
-                        state.update(&args)?;
-                    }
-                }
-                row.push(state.finish(x.eval.settings)?);
-            }
-            batch.push_row(row);
-            if batch.len() == BATCH_ROWS {
-                let width = batch.width();
-                out.push_back(std::mem::replace(&mut batch, Batch::empty(width)));
-            }
-        }
-        if !batch.is_empty() {
-            out.push_back(batch);
-        }
-        Ok(out)
-    }
 }
 
 /// A grouping in progress.
 pub(crate) struct AggregateRun {
     pub segments: Segments,
-    /// Rows that are ready, and the bytes that are charged for them.
-    ready: Option<(VecDeque<Batch>, usize)>,
+    /// The groups that have got all their rows.
+    ready: Option<Results>,
     /// The rows of the other groups: each with its keys and their hash behind it.
     later: Option<Sorted>,
 }
@@ -372,11 +262,12 @@ impl AggregateRun {
             return Err(Error::internal("a grouping's state does not fit its node"));
         };
         loop {
-            if let Some(batch) = self.ready.as_mut().and_then(|(batches, _)| batches.pop_front()) {
+            if let Some(ready) = &mut self.ready
+                && let Some(batch) = ready.next(keys.len(), aggregates, x).await?
+            {
                 return Ok(Some(batch));
             }
             let mut groups = Groups::new(aggregates);
-            self.ready.iter_mut().for_each(|(_, charged)| x.state.release(std::mem::take(charged)));
             if let Some(later) = &mut self.later {
                 if !read_later(&mut groups, later, input.cols.len(), x).await? {
                     self.later = None;
@@ -387,14 +278,7 @@ impl AggregateRun {
             } else {
                 return Ok(None);
             }
-            let has_folds = aggregates.iter().any(|a| a.fold.is_some());
-            let folded = if has_folds { Box::pin(groups.finish_folds(x)).await? } else { Vec::new() };
-            groups.pay(x)?;
-            if let Some(put_off) = groups.put_off.take() {
-                Box::pin(groups.catch_up(*put_off, x)).await?;
-            }
-            let charged = groups.charged;
-            self.ready = Some((groups.finish(keys.len(), folded, x)?, charged));
+            self.ready = Some(Results::new(groups, x).await?);
         }
     }
 }

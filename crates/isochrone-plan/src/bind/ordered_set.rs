@@ -117,16 +117,16 @@ impl Binder<'_> {
         filter.push(Expr::new(Kind::IsNull(Box::new(value.clone())), Type::Bool).negated(true));
         order[0].expr = sort_key(value.clone(), self.operand_order(ty, Need::Order)?.as_ref());
         let values = self.aggregate_call(|_| {
-            Ok(Aggregate { args: vec![value], order, ..plain("array_agg", &[ty], filter)? })
+            let mut sorted = Aggregate { args: vec![value], order, ..plain("array_agg", &[ty], filter)? };
+            sorted.spec.name = aggregate::SORTED_VALUES;
+            Ok(sorted)
         })?;
         let Some(fraction) = direct.pop() else {
             let equality = self.operand_order(ty, Need::Equality)?;
             return Ok(Some(call(name, vec![values], ty, move |a, cx| {
                 let key = |value: &Datum| equality.as_ref()?.key(value, cx.settings).ok();
                 let is_equal = |a: &Datum, b: &Datum| a == b || key(a).is_some_and(|a| Some(a) == key(b));
-                // Of equally long runs, the first.
-                let longest = items(&a[0]).chunk_by(is_equal).rev().max_by_key(|run| run.len());
-                Ok(longest.map_or(Datum::Null, |run| run[0].clone()))
+                mode(&a[0], is_equal, cx)
             })));
         };
         let Some(wanted) = fitting(&fraction, [Type::Float8, Type::Array(&Type::Float8)]) else {
@@ -134,7 +134,7 @@ impl Binder<'_> {
         };
         let result = if wanted == Type::Float8 { ty } else { values.ty };
         Ok(Some(call(name, vec![values, self.coerce(fraction, wanted)?], result, move |a, cx| {
-            let one = |fraction| percentile(items(&a[0]), fraction, continuous.then_some(ty), cx);
+            let one = |fraction| percentile(&a[0], fraction, continuous.then_some(ty), cx);
             match &a[1] {
                 Datum::Array(fractions) if !a[0].is_null() => {
                     let mut out = (**fractions).clone();
@@ -213,9 +213,27 @@ fn items(array: &Datum) -> &[Datum] {
     if let Datum::Array(a) = array { &a.items } else { &[] }
 }
 
-/// With a type in `interpolated`, the result may lie between two values.
+/// The first of the longest runs of equal values. They are an array that may be spilled, or NULL if there are none.
+fn mode(sorted: &Datum, is_equal: impl Fn(&Datum, &Datum) -> bool, cx: &EvalContext) -> Result<Datum, Error> {
+    let Datum::Array(sorted) = sorted else { return Ok(Datum::Null) };
+    let (mut longest, mut run) = ((Datum::Null, 0), (Datum::Null, 0usize));
+    for at in 0..sorted.count() {
+        cx.settings.interrupt.check()?;
+        let value = sorted.nth(at)?;
+        if at == 0 || !is_equal(&run.0, &value) {
+            run = (value, 0);
+        }
+        run.1 += 1;
+        if run.1 > longest.1 {
+            longest = run.clone();
+        }
+    }
+    Ok(longest.0)
+}
+
+/// The values are as for [`mode`]. With a type in `interpolated`, the result may lie between two values.
 fn percentile(
-    sorted: &[Datum],
+    sorted: &Datum,
     fraction: &Datum,
     interpolated: Option<Type>,
     cx: &EvalContext,
@@ -227,14 +245,12 @@ fn percentile(
             format!("percentile value {fraction} is not between 0 and 1"),
         ));
     }
-    if sorted.is_empty() {
-        return Ok(Datum::Null);
-    }
+    let Datum::Array(sorted) = sorted else { return Ok(Datum::Null) };
     let Some(ty) = interpolated else {
-        return Ok(sorted[((fraction * sorted.len() as f64).ceil() as usize).max(1) - 1].clone());
+        return sorted.nth(((fraction * sorted.count() as f64).ceil() as usize).max(1) - 1);
     };
-    let place = fraction * (sorted.len() - 1) as f64;
-    let (low, high) = (sorted[place as usize].clone(), sorted[place.ceil() as usize].clone());
+    let place = fraction * (sorted.count() - 1) as f64;
+    let (low, high) = (sorted.nth(place as usize)?, sorted.nth(place.ceil() as usize)?);
     if place.fract() == 0.0 {
         return Ok(low);
     }
