@@ -58,8 +58,12 @@ pub(crate) struct Changes {
     pub before: Savepoint,
     /// Oids of the tables whose scans could meet its writes.
     tables: BTreeSet<u32>,
-    /// Keys of the rows that it has updated or deleted.
+    /// Keys of the rows that it has updated or deleted, but for those that it has written before `forgotten`.
     rows: FxHashSet<Key>,
+    /// See [`Exec::forget_written`].
+    forgotten: Option<Savepoint>,
+    /// Of the keys that were added since.
+    added_bytes: usize,
     /// Those of them that another transaction had changed first, each with a mark after the statement's write.
     followed: FxHashMap<Key, Savepoint>,
     /// An operator is running, and whether the writes are hidden from it.
@@ -74,6 +78,8 @@ impl Changes {
             before,
             tables: tables.iter().copied().collect(),
             rows: FxHashSet::default(),
+            forgotten: None,
+            added_bytes: 0,
             followed: FxHashMap::default(),
             reading: None,
             several: false,
@@ -227,14 +233,37 @@ impl Exec<'_> {
 
     /// XC2: is the statement about to change this row for the first time?
     pub(crate) fn first_change(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let is_first = !self.has_changed(key)?;
         let Some(changes) = self.state.changes.as_mut().filter(|c| c.several) else { return Ok(true) };
-        if changes.rows.insert(key.to_vec()) {
-            return self.state.charge(key.len() + ROW_BYTES).map(|()| true);
+        if is_first {
+            changes.rows.insert(key.to_vec());
+            changes.added_bytes += key.len() + ROW_BYTES;
+            self.state.charge(key.len() + ROW_BYTES)?;
+            return self.forget_written().map(|()| true);
         }
         match changes.followed.get(key) {
             Some(mark) if self.txn.has_written(key, *mark).map_err(kv_error)? => Err(already_modified()),
             _ => Ok(false),
         }
+    }
+
+    /// OP5: drops the keys that were written, once there are many. As long as no routine has written, they are
+    /// those of the transaction's writes since the statement began, and these spill.
+    fn forget_written(&mut self) -> Result<(), Error> {
+        let (bytes_max, may_forget) = (self.work_bytes(), self.state.written_by_routines.is_empty());
+        let changes = self.state.changes.as_mut().filter(|c| may_forget && c.added_bytes >= bytes_max);
+        let Some(changes) = changes else { return Ok(()) };
+        let mut bytes = 0;
+        for key in std::mem::take(&mut changes.rows) {
+            if self.txn.has_written(&key, changes.before).map_err(kv_error)? {
+                bytes += key.len() + ROW_BYTES;
+            } else {
+                changes.rows.insert(key);
+            }
+        }
+        (changes.forgotten, changes.added_bytes) = (Some(self.txn.mark()), 0);
+        self.state.release(bytes);
+        Ok(())
     }
 
     /// It has just written a row that another transaction had changed. As in PostgreSQL, a later change follows
@@ -246,8 +275,17 @@ impl Exec<'_> {
     }
 
     /// XC2: has it changed the row already?
-    pub(crate) fn has_changed(&self, key: &[u8]) -> bool {
-        self.state.changes.as_ref().is_some_and(|c| c.rows.contains(key))
+    pub(crate) fn has_changed(&mut self, key: &[u8]) -> Result<bool, Error> {
+        let Some(changes) = &self.state.changes else { return Ok(false) };
+        let mut is_written = |since: Savepoint| self.txn.has_written(key, since).map_err(kv_error);
+        let routines_have_written = !self.state.written_by_routines.is_empty();
+        match changes.forgotten {
+            _ if changes.rows.contains(key) => Ok(true),
+            // The statement's own later changes are in the set.
+            Some(forgotten) if routines_have_written && is_written(forgotten)? => Err(already_modified()),
+            Some(_) => is_written(changes.before),
+            None => Ok(false),
+        }
     }
 
     /// Has any of the statement's changes or routines written the key? Never in a statement of one change

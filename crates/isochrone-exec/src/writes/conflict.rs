@@ -9,6 +9,7 @@ pub(crate) mod many;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{Found, Isolation, KvTxn, Lock, Read, Savepoint};
+use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::node::{Exprs, NodeOp};
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::{ConflictPlan, InsertPlan};
@@ -35,6 +36,36 @@ impl Existing {
     /// An estimate of its memory.
     pub fn bytes(&self) -> usize {
         self.key.len() + self.locked.as_ref().map_or(0, Value::len)
+    }
+}
+
+/// The keys of the rows that an INSERT has written. Only the first ones are kept here: the transaction knows the
+/// others by a mark, and its writes spill. A mark makes all its further writes dearer, so a short INSERT takes none.
+#[derive(Default)]
+pub(crate) struct Touched {
+    first: FxHashSet<Key>,
+    bytes: usize,
+    since: Option<Savepoint>,
+}
+
+impl Touched {
+    /// After a row was written.
+    pub fn insert(&mut self, key: Key, x: &mut Exec<'_>) -> Result<(), Error> {
+        if self.since.is_none() {
+            x.state.charge(key.len() + ROW_BYTES)?;
+            self.bytes += key.len() + ROW_BYTES;
+            self.first.insert(key);
+            self.since = (self.bytes >= x.work_bytes()).then(|| x.txn.mark());
+        }
+        Ok(())
+    }
+
+    fn contains(&self, key: &[u8], x: &mut Exec<'_>) -> Result<bool, Error> {
+        match self.since {
+            _ if self.first.contains(key) => Ok(true),
+            Some(mark) => x.txn.has_written(key, mark).map_err(kv_error),
+            None => Ok(false),
+        }
     }
 }
 
@@ -227,17 +258,16 @@ pub(crate) fn locker(x: &Exec<'_>) -> i64 {
     i64::from((x.txn.id().0 as i32 & i32::MAX).max(1))
 }
 
-/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no. `touched` has the keys of the rows that the
-/// INSERT has written.
+/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no.
 pub(crate) async fn update(
     p: &InsertPlan,
     Existing { key, locked }: Existing,
     proposed: &[Datum],
     (set, exprs, filter): (&[usize], &Exprs, Option<&Exprs>),
-    (touched, before): (&FxHashSet<Key>, Option<Savepoint>),
+    (touched, before): (&Touched, Option<Savepoint>),
     x: &mut Exec<'_>,
 ) -> Result<Option<Vec<Datum>>, Error> {
-    if touched.contains(&key) || x.written_by_statement(&key)? {
+    if touched.contains(&key, x)? || x.written_by_statement(&key)? {
         return Err(affected_twice());
     }
     let value = locked.ok_or_else(|| Error::internal("the row of an upsert is not locked"))?;

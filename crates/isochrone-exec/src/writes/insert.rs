@@ -15,20 +15,19 @@ use isochrone_catalog::rows::check_room;
 use isochrone_catalog::stamp;
 use isochrone_gateway::journal::Entry;
 use isochrone_kv::{Lock, Savepoint};
-use isochrone_plan::batch::{Batch, ROW_BYTES};
+use isochrone_plan::batch::Batch;
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::writes::check::CheckKind;
 use isochrone_plan::{ConflictAction, InsertColumn, InsertPlan};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
-use rustc_hash::FxHashSet;
 
 use crate::Exec;
 use crate::constraints::cascade;
 use crate::constraints::claims::{self, AHEAD_ROWS_MIN};
 use crate::operators::ops::Op;
 use crate::triggers::Change;
-use crate::writes::conflict::{self, Existing, many};
+use crate::writes::conflict::{self, Existing, Touched, many};
 use crate::writes::dml::{Returned, Rounds, check_row, check_violation};
 use crate::writes::moves;
 
@@ -114,8 +113,8 @@ struct Insertion<'p> {
     before: Option<Savepoint>,
     /// Then RETURNING waits for the last row.
     later: Returned,
-    /// For DO UPDATE, the keys of the rows that were written.
-    touched: FxHashSet<Key>,
+    /// For DO UPDATE.
+    touched: Touched,
 }
 
 pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Error> {
@@ -126,7 +125,7 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, Return
         returned: Returned::default(),
         before: (p.subqueries_read_table && !x.plan.calls).then(|| x.txn.mark()),
         later: Returned::default(),
-        touched: FxHashSet::default(),
+        touched: Touched::default(),
     };
     let mut stored: VecDeque<Batch> = VecDeque::new();
     let mut op = Op::new(&p.source);
@@ -308,9 +307,7 @@ impl Insertion<'_> {
             }
         }
         if let Some(ConflictAction::Update { .. }) = action {
-            let key = p.writer.rows.key(&row)?;
-            x.state.charge(key.len() + ROW_BYTES)?;
-            self.touched.insert(key);
+            self.touched.insert(p.writer.rows.key(&row)?, x)?;
         }
         self.changed += 1;
         if p.returning.is_none() {

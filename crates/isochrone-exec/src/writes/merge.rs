@@ -141,7 +141,7 @@ async fn take(p: &MergePlan, step: Step<'_>, x: &mut Exec<'_>) -> Result<bool, E
         Step::Insert(row, checks) => return insert(p, row, checks, x).await,
         Step::Change(key, input, action) => (key, input, action),
     };
-    if x.has_changed(&key) {
+    if x.has_changed(&key)? {
         return Err(affected_twice());
     }
     // As for an UPDATE, the new row comes before the wait (`crate::writes::targets`).

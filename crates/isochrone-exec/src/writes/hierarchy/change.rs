@@ -159,7 +159,7 @@ async fn merge_matched(
     let shown = row_of(&p.slots, input);
     let Some((_, key)) = locate(&shown) else { return Ok(None) };
     let Some(mut action) = choose(&p.matched, input, x).await? else { return Ok(Some(false)) };
-    if x.has_changed(key) {
+    if x.has_changed(key)? {
         return Err(affected_twice());
     }
     let Some((old, is_changed)) = lock((&p.slots, &p.on), lock_of(action), input, writer, x).await? else {
