@@ -34,7 +34,15 @@ pub(crate) async fn defer(tasks: Vec<Task>, x: &mut Exec<'_>) -> Result<(), Erro
                 std::mem::take(&mut lists).defer(x)?;
                 x.txn.session()?.defer(firing)?;
             }
-            Task::Stored(_) => return Err(Error::internal("a stored trigger is deferred")),
+            Task::Stored(rows) => {
+                for row in rows {
+                    x.pause(1).await?;
+                    if let Some((firing, _)) = x.queue().load(row, true)? {
+                        std::mem::take(&mut lists).defer(x)?;
+                        x.txn.session()?.defer(firing)?;
+                    }
+                }
+            }
             Task::Parent { link, loss: (lost, _), .. } => {
                 keys_of(&mut lists.foreign, &link, Side::Parent).insert(lost);
             }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::routines::{Event, Trigger};
 use isochrone_catalog::variables::Transition;
+use isochrone_kv::TempSpace;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::writes::triggers::BoundTrigger;
 use isochrone_sched::Activity;
 use isochrone_types::containers::array::Array;
 use isochrone_types::containers::record;
+use isochrone_types::spill::RowStore;
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::HostSession;
@@ -85,20 +87,24 @@ impl Firing {
     }
 }
 
+/// What stays in memory of a deferred firing.
 struct DeferredFiring {
-    firing: Firing,
+    bound: Arc<BoundTrigger>,
+    event: Event,
     /// The [`crate::constraints::checks::Deferred::position`] at which it was queued.
     position: usize,
-    /// The count of firings after this one, once it has run.
-    fired: Option<usize>,
+    /// The count of firings after this one, once it has run; until then 0.
+    fired: usize,
 }
 
-/// Firings of constraint triggers that wait for COMMIT or SET CONSTRAINTS. They are charged (53200).
+/// Firings of constraint triggers that wait for COMMIT or SET CONSTRAINTS. Their rows spill, and the rest is
+/// charged (53200).
 #[derive(Default)]
 pub struct DeferredTriggers {
     queue: Vec<DeferredFiring>,
     fired: usize,
-    memory: Option<Account>,
+    /// OLD and NEW of each, and what pays for the queue.
+    kept: Option<Box<(RowStore, Account)>>,
 }
 
 impl std::fmt::Debug for DeferredTriggers {
@@ -109,25 +115,40 @@ impl std::fmt::Debug for DeferredTriggers {
 
 impl DeferredTriggers {
     /// Queues a firing at this position among the deferred checks, and charges it to the session.
-    pub fn push(&mut self, firing: Firing, position: usize, activity: &Activity) -> Result<(), Error> {
-        self.memory.get_or_insert_with(|| activity.account()).grow(firing.bytes())?;
-        self.queue.push(DeferredFiring { firing, position, fired: None });
+    pub fn push(
+        &mut self,
+        Firing { bound, event, rows }: Firing,
+        position: usize,
+        activity: &Activity,
+        space: Option<&Arc<TempSpace>>,
+    ) -> Result<(), Error> {
+        let new = || Box::new((RowStore::new(activity.account(), space), activity.account()));
+        let (store, memory) = &mut **self.kept.get_or_insert_with(new);
+        memory.set((self.queue.len() + 1) * size_of::<DeferredFiring>())?;
+        store.push(rows)?;
+        self.queue.push(DeferredFiring { bound, event, position, fired: 0 });
         Ok(())
     }
 
     /// Takes the next one from `at` on that is due, with its position among the checks.
-    pub fn take(&mut self, at: &mut usize, due: impl Fn(&Trigger) -> bool) -> Option<(Firing, usize)> {
-        *at +=
-            self.queue.get(*at..)?.iter().position(|e| e.fired.is_none() && due(&e.firing.bound.trigger))?;
+    pub fn take(
+        &mut self,
+        at: &mut usize,
+        due: impl Fn(&Trigger) -> bool,
+    ) -> Result<Option<(Firing, usize)>, Error> {
+        let next = self.queue.iter().skip(*at).position(|entry| entry.fired == 0 && due(&entry.bound.trigger));
+        let (Some(skipped), Some(kept)) = (next, &self.kept) else { return Ok(None) };
+        *at += skipped;
+        let rows = kept.0.with_row(*at, |row| [row[0].clone(), row[1].clone()])?;
         self.fired += 1;
         let entry = &mut self.queue[*at];
-        entry.fired = Some(self.fired);
-        Some((entry.firing.clone(), entry.position))
+        entry.fired = self.fired;
+        Ok(Some((Firing { bound: entry.bound.clone(), event: entry.event, rows }, entry.position)))
     }
 
     /// Oids of the tables of those that wait.
     pub fn tables(&self) -> impl Iterator<Item = u32> {
-        self.queue.iter().filter(|entry| entry.fired.is_none()).map(|entry| entry.firing.bound.table.oid)
+        self.queue.iter().filter(|entry| entry.fired == 0).map(|entry| entry.bound.table.oid)
     }
 
     /// For savepoints.
@@ -137,10 +158,13 @@ impl DeferredTriggers {
 
     /// Rolls back to a mark. Firings that ran after it wait again.
     pub fn restore(&mut self, [length, fired]: [usize; 2]) {
-        let bytes = self.queue.drain(length.min(self.queue.len())..).map(|entry| entry.firing.bytes()).sum();
-        self.memory.iter_mut().for_each(|m| m.shrink(bytes));
+        self.queue.truncate(length);
+        if let Some((store, memory)) = self.kept.as_deref_mut() {
+            store.truncate(length);
+            memory.shrink(memory.held().saturating_sub(length * size_of::<DeferredFiring>()));
+        }
         if std::mem::replace(&mut self.fired, fired) > fired {
-            self.queue.iter_mut().for_each(|entry| _ = entry.fired.take_if(|n| *n > fired));
+            self.queue.iter_mut().filter(|entry| entry.fired > fired).for_each(|entry| entry.fired = 0);
         }
     }
 }

@@ -43,7 +43,8 @@ pub(crate) type NewStore<'a> = &'a dyn Fn() -> RowStore;
 pub(crate) enum Task {
     /// A trigger, with the number of its [`Group`] and that group's count of ended statements.
     Fire { firing: Firing, group: usize, ended: usize },
-    /// Row triggers that cannot be deferred: these rows of [`Queue::stored`]. They leave the queue as `Fire`.
+    /// Row triggers: these rows of [`Queue::stored`]. They leave the queue as `Fire`, each in its turn if it is
+    /// deferred, or else in the round.
     Stored(Range<usize>),
     /// The action or the check for a lost key. `part` is the [`Queue::part`] that has led to it.
     Parent { link: Arc<Link>, loss: Loss, part: usize },
@@ -101,6 +102,15 @@ struct Group {
     ended: usize,
 }
 
+/// What stored triggers have in common.
+struct Kind {
+    bound: Arc<BoundTrigger>,
+    event: Event,
+    group: usize,
+    /// As it was when the running round began.
+    is_deferred: bool,
+}
+
 /// See the module.
 pub(crate) struct Queue {
     /// What is left of the running round.
@@ -111,8 +121,8 @@ pub(crate) struct Queue {
     staged: Vec<Task>,
     /// The number of a kind, OLD and NEW.
     stored: Option<RowStore>,
-    /// The triggers of those rows, each with its event and group.
-    kinds: Vec<(Arc<BoundTrigger>, Event, usize)>,
+    /// The triggers of those rows.
+    kinds: Vec<Kind>,
     groups: Vec<Group>,
     /// The numbers of the groups that still take changes.
     open: BTreeMap<Subject, usize>,
@@ -198,9 +208,7 @@ impl Queue {
         for task in staged.drain(..) {
             let is_long = self.stored.is_some() || self.tasks.len() >= STORED_FROM;
             match task {
-                Task::Fire { firing, group, .. }
-                    if is_long && firing.bound.trigger.row && !firing.bound.trigger.deferrable =>
-                {
+                Task::Fire { firing, group, .. } if is_long && firing.bound.trigger.row => {
                     self.store(firing, group, new)?
                 }
                 task => {
@@ -220,14 +228,14 @@ impl Queue {
         new: NewStore<'_>,
     ) -> Result<(), Error> {
         let is_alike = |at: &usize| {
-            Arc::ptr_eq(&self.kinds[*at].0, &bound)
-                && (self.kinds[*at].1, self.kinds[*at].2) == (event, group)
+            let kind = &self.kinds[*at];
+            Arc::ptr_eq(&kind.bound, &bound) && (kind.event, kind.group) == (event, group)
         };
         let kind =
             (0..self.kinds.len()).rev().take(KINDS_COMPARED).find(is_alike).unwrap_or(self.kinds.len());
         if kind == self.kinds.len() {
             self.memory.grow(ROW_BYTES)?;
-            self.kinds.push((bound, event, group));
+            self.kinds.push(Kind { bound, event, group, is_deferred: false });
         }
         let stored = self.stored.get_or_insert_with(new);
         match self.tasks.last_mut() {
@@ -237,12 +245,14 @@ impl Queue {
         stored.push([Datum::Int8(kind as i64)].into_iter().chain(rows))
     }
 
-    fn load(&mut self, row: usize) -> Result<Task, Error> {
-        let stored = self.stored.as_mut().ok_or_else(|| Error::internal("a stored trigger has no rows"))?;
-        let (kind, rows) = stored.with_row(row, |row| (row[0].as_i64(), [row[1].clone(), row[2].clone()]))?;
-        stored.release_before(row + 1);
-        let (bound, event, group) = self.kinds[kind.unwrap_or(0) as usize].clone();
-        Ok(Task::Fire { firing: Firing { bound, event, rows }, group, ended: 0 })
+    /// A stored trigger and its group, if it is deferred or not as wanted.
+    pub fn load(&self, row: usize, deferred: bool) -> Result<Option<(Firing, usize)>, Error> {
+        let stored = self.stored.as_ref().ok_or_else(|| Error::internal("a stored trigger has no rows"))?;
+        stored.with_row(row, |row| {
+            let Kind { bound, event, group, is_deferred } = &self.kinds[row[0].as_i64().unwrap_or(0) as usize];
+            let firing = || Firing { bound: bound.clone(), event: *event, rows: [row[1].clone(), row[2].clone()] };
+            (*is_deferred == deferred).then(|| (firing(), *group))
+        })
     }
 
     /// Drops the checks of children whose keys are no longer among the `unchecked`.
@@ -267,9 +277,22 @@ impl Queue {
         if self.tasks.is_empty() {
             return None;
         }
-        let later = Vec::from_iter(self.tasks.extract_if(.., |task| task.is_deferred(deferred)));
-        self.memory.shrink(later.iter().map(Task::bytes).sum());
+        self.kinds.iter_mut().for_each(|kind| kind.is_deferred = deferred.defers_trigger(&kind.bound.trigger));
+        let deferred_kinds = self.kinds.iter().filter(|kind| kind.is_deferred).count();
+        let mut later = Vec::new();
         self.round = std::mem::take(&mut self.tasks).into();
+        self.round.retain_mut(|task| match task {
+            Task::Stored(rows) => {
+                later.extend((deferred_kinds > 0).then(|| Task::Stored(rows.clone())));
+                deferred_kinds < self.kinds.len()
+            }
+            _ if task.is_deferred(deferred) => {
+                later.push(std::mem::replace(task, Task::Stored(0..0)));
+                false
+            }
+            _ => true,
+        });
+        self.memory.shrink(later.iter().map(Task::bytes).sum());
         Some(later)
     }
 
@@ -279,7 +302,12 @@ impl Queue {
             if let Some(Task::Stored(rows)) = self.round.front_mut()
                 && let Some(row) = rows.next()
             {
-                return self.load(row).map(Some);
+                let found = self.load(row, false)?;
+                self.stored.iter_mut().for_each(|stored| stored.release_before(row + 1));
+                match found {
+                    Some((firing, group)) => return Ok(Some(Task::Fire { firing, group, ended: 0 })),
+                    None => continue,
+                }
             }
             let Some(task) = self.round.pop_front() else { return Ok(None) };
             self.memory.shrink(task.bytes());

@@ -134,7 +134,7 @@ pub(crate) fn fire_deferred(session: &mut Session, all: bool) -> BoxFuture<'_, R
         let mut start = Start::new(session);
         while let Some(ddl) = session.txn.active_mut().map(|txn| &mut txn.ddl)
             && let Some((firing, position)) =
-                ddl.triggers.take(&mut at, |t| all || !ddl.deferred.defers_trigger(t))
+                ddl.triggers.take(&mut at, |t| all || !ddl.deferred.defers_trigger(t))?
         {
             if checked < position {
                 session.txn.check_keys(&session.settings, checked..position, all).await?;
