@@ -382,24 +382,10 @@ enum Progress {
 
 /// The parameters as values of the types that the plan has for them: whoever gave them, and even if the plan was made
 /// anew since, no expression meets a value of another type.
-fn admit(plan: &Plan, params: &mut [Datum], eval: &EvalContext<'_>) -> Result<(), Error> {
-    admit_unless(plan, params, eval, |_, _| false)
-}
-
-/// Whether a variable's value is an array of this type. Its elements were converted when they were assigned.
-fn is_typed_array(value: &Datum, ty: &isochrone_types::Type) -> bool {
-    matches!(value, Datum::Array(array) if ty.element().is_some_and(|element| array.element.same_base(element)))
-}
-
 #[inline]
-fn admit_unless(
-    plan: &Plan,
-    params: &mut [Datum],
-    eval: &EvalContext<'_>,
-    is_known: impl Fn(&Datum, &isochrone_types::Type) -> bool,
-) -> Result<(), Error> {
+fn admit(plan: &Plan, params: &mut [Datum], eval: &EvalContext<'_>) -> Result<(), Error> {
     for (n, (param, ty)) in params.iter_mut().zip(plan.params()).enumerate() {
-        if !is_known(param, ty) && fit::misfit(param, ty).is_some() {
+        if fit::misfit(param, ty).is_some() {
             *param = fit::to_type(std::mem::take(param), ty, eval.settings).map_err(|e| {
                 if e.detail.is_some() { e } else { e.with_detail(format!("It is the value of ${}.", n + 1)) }
             })?;
@@ -416,8 +402,8 @@ pub struct Cursor {
     /// Rows of the last batch that did not fit the limit.
     rest: Option<Batch>,
     emitted: u64,
-    /// The parameters are variables of a routine.
-    has_variables: bool,
+    /// The parameters have the plan's types.
+    is_admitted: bool,
     begun: bool,
     done: bool,
 }
@@ -439,15 +425,16 @@ impl Cursor {
             progress,
             rest: None,
             emitted: 0,
-            has_variables: false,
+            is_admitted: false,
             begun: false,
             done: false,
         }
     }
 
-    /// The same for a routine's statement. Its arrays are not checked again, which a loop would do for each element.
+    /// The same for parameters that have these types already, as the variables of a routine do. They are not checked
+    /// again, which for an array takes as long as it has elements.
     pub fn with_variables(plan: Arc<Plan>, variables: Vec<Datum>, memory: Account) -> Cursor {
-        Cursor { has_variables: true, ..Cursor::new(plan, variables, memory) }
+        Cursor { is_admitted: true, ..Cursor::new(plan, variables, memory) }
     }
 
     /// Counts rows, openings and time per node from now on.
@@ -491,8 +478,9 @@ impl Cursor {
         }
         let plan = self.plan.clone();
         if !std::mem::replace(&mut self.begun, true) {
-            let is_known = |value: &Datum, ty: &_| self.has_variables && is_typed_array(value, ty);
-            admit_unless(&plan, &mut self.state.params, context.eval, is_known)?;
+            if !self.is_admitted {
+                admit(&plan, &mut self.state.params, context.eval)?;
+            }
             self.state.mark_for_calls(&plan, &mut *context.txn, plan.kind.target().as_slice());
         }
         let mut exec = Exec::new(context, &plan, &mut self.state);
@@ -604,5 +592,5 @@ pub async fn run_to_sink(
     {
         return Ok(outcome);
     }
-    Cursor::new(plan.clone(), params, context.activity.account()).run_to_sink(context, sink, 0).await
+    Cursor::with_variables(plan.clone(), params, context.activity.account()).run_to_sink(context, sink, 0).await
 }

@@ -18,7 +18,7 @@ use isochrone_syntax::{compile, script};
 use isochrone_types::containers::record::Fields;
 use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::spill::RowStore;
-use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, text};
+use isochrone_types::{Datum, Error, Settings, SqlState, Type, Volatility, fit, text};
 
 use super::detached::{self, Detached};
 use super::frame::{Frame, convert, null};
@@ -128,6 +128,21 @@ pub(crate) struct Answer {
 
 fn fields(columns: Option<&[OutputColumn]>) -> Option<Fields> {
     columns.map(|columns| columns.iter().map(|c| (c.name.as_str().into(), c.ty)).collect())
+}
+
+/// Gives parameters the types that their plan has for them, which a row's type may have changed since its variable
+/// was set. The elements of an array were converted when they were assigned, and a loop must not check them again.
+fn convert_stale(parameters: &mut [Datum], types: &[Type], settings: &Settings) -> Result<(), Error> {
+    for (value, ty) in parameters.iter_mut().zip(types) {
+        let fits = match (&*value, ty.element()) {
+            (Datum::Array(array), Some(element)) => array.element.same_base(element),
+            _ => fit::misfit(value, ty).is_none(),
+        };
+        if !fits {
+            *value = fit::to_type(std::mem::take(value), ty, settings)?;
+        }
+    }
+    Ok(())
 }
 
 impl Answer {
@@ -314,7 +329,8 @@ impl Frame<'_> {
                 if compiled.planned.writes.is_some() {
                     self.may_write(&sql.text)?;
                 }
-                let parameters = self.parameters(&compiled, using);
+                let mut parameters = self.parameters(&compiled, using);
+                convert_stale(&mut parameters, compiled.planned.params(), self.runner.settings())?;
                 let variables = compiled.planned.depends_on_values().then(|| self.variables(sql, using));
                 match &mut self.runner {
                     Runner::Detached(detached) => {
