@@ -183,7 +183,7 @@ impl Binder<'_> {
         Ok(Box::new((call, values)))
     }
 
-    /// The value of a call; that of a set is an array.
+    /// The value of a call; that of a set is an array for `unnest` alone, since it may be spilled.
     pub(super) fn routine_value(&mut self, (call, values): Resolved) -> Result<(Arc<Call>, Expr), Error> {
         let ty = if call.routine.set {
             super::containers::array_over(Type::Record)?

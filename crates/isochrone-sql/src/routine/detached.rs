@@ -44,7 +44,7 @@ pub(super) fn needs_session() -> Error {
 
 pub(super) struct Detached<'a> {
     pub eval: &'a EvalContext<'a>,
-    names: Names,
+    pub names: Names,
 }
 
 /// Runs a call to its end without waiting.

@@ -8,12 +8,12 @@ use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::variables::{Transition, with_collations};
 use isochrone_kv::BoxFuture;
-use isochrone_plan::batch::ROW_BYTES;
 use isochrone_syntax::ast::{Ident, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Roomy, Tree};
 use isochrone_types::containers::array::Array;
 use isochrone_types::containers::record::{self, Fields};
+use isochrone_types::spill::RowStore;
 use isochrone_types::store_error::survives_savepoint;
 use isochrone_types::{Datum, Error, SqlState, Type};
 
@@ -106,8 +106,11 @@ struct Control<'a> {
     /// With the number of rounds so far.
     loops: BTreeMap<usize, (Sequence, usize)>,
     caught: BTreeMap<usize, (Error, Account)>,
-    /// The members of the set, or the one result.
-    results: Vec<Datum>,
+    /// Of a routine that returns no set.
+    result: Option<Datum>,
+    members: Option<Box<RowStore>>,
+    /// Of the members that are no rows by themselves.
+    field: Option<Fields>,
 }
 
 impl<'a> Frame<'a> {
@@ -133,9 +136,12 @@ impl<'a> Frame<'a> {
             }
         }
         match (self.call.routine.set, self.call.routine.plpgsql) {
-            (true, _) => Ok(Datum::array(Type::Record, c.results)),
-            (false, true) => c.results.pop().map_or_else(|| self.result(None), Ok),
-            (false, false) => Ok(c.results.pop().unwrap_or_default()),
+            (true, _) => Ok(match c.members {
+                Some(members) => members.into_array(Type::Record),
+                None => Datum::array(Type::Record, Vec::new()),
+            }),
+            (false, true) => c.result.map_or_else(|| self.result(None), Ok),
+            (false, false) => Ok(c.result.unwrap_or_default()),
         }
     }
 
@@ -241,8 +247,7 @@ impl<'a> Frame<'a> {
                 let collations = collations.filter(|_| self.call.gives_open_record());
                 let columns = answer.columns.unwrap_or_default();
                 for at in 0..answer.rows.len() {
-                    let (settings, mut row) = (self.runner.settings(), answer.rows.row(at)?);
-                    answer.rows.release_before(at);
+                    let (settings, mut row) = (self.runner.settings(), answer.rows.take_row(at)?);
                     settings.interrupt.check()?;
                     let value = if single {
                         (row.swap_remove(0), columns[0].1)
@@ -322,18 +327,15 @@ impl<'a> Frame<'a> {
 
     /// Adds to the result. In a set, what is no row becomes the one field of a row: arrays do not hold arrays.
     fn give(&mut self, mut value: Datum, c: &mut Control) -> Result<(), Error> {
-        if self.call.routine.set && !self.call.gives_rows() {
-            let settings = self.runner.settings();
-            let fields = if let Some(Datum::Record(first)) = c.results.first() {
-                first.fields(settings)?
-            } else {
-                [("".into(), self.call.result)].into()
-            };
-            value = record::construct(fields, vec![value], settings)?;
+        if !self.call.routine.set {
+            self.memory.grow(value.memory_bytes())?;
+            c.result = Some(value);
+            return Ok(());
+        } else if !self.call.gives_rows() {
+            let field = c.field.get_or_insert_with(|| [("".into(), self.call.result)].into());
+            value = record::construct(field.clone(), vec![value], self.runner.settings())?;
         }
-        self.memory.grow(value.memory_bytes() + ROW_BYTES)?;
-        c.results.push(value);
-        Ok(())
+        c.members.get_or_insert_with(|| Box::new(self.runner.row_store())).push([value])
     }
 
     /// Runs a statement on the cursor that a variable names.

@@ -8,7 +8,7 @@
 //!   RT1  A routine runs in its caller's session and transaction. The scans of the calling statement do not see its writes.
 //!   RT2  Where nothing can wait (keys of indexes, generated columns) it runs `detached`: reading a table there is 0A000.
 //!   RT3  Calls nest at most [`DEPTH_MAX`] deep (54001), each on a stack that holds it. Every step looks at the interrupt.
-//!        Programs, plans, variables and kept rows are charged (53200).
+//!        Programs, plans and variables are charged (53200). The rows of its queries and of its set spill.
 //!   RT4  No handler catches a cancel, or an error after which the transaction cannot go on. So conflicts are still retried.
 
 mod call_stack;

@@ -69,12 +69,17 @@ impl Runner<'_> {
         }
     }
 
+    /// An empty one, with an account of its own.
+    pub fn row_store(&self) -> RowStore {
+        match self {
+            Runner::Session(session) => session.ctx.row_store(),
+            Runner::Detached(detached) => RowStore::new(self.account(), detached.names.db.store().temp_space()),
+        }
+    }
+
     /// No rows yet, of which so many are wanted.
     pub fn answer(&self, wanted: usize) -> Answer {
-        match self {
-            Runner::Session(session) => Answer::new(wanted, session.ctx.row_store()),
-            Runner::Detached(_) => Answer::new(wanted, RowStore::new(self.account(), None)),
-        }
+        Answer::new(wanted, self.row_store())
     }
 
     /// Plans hold while it stays the same.
