@@ -104,6 +104,16 @@ pub(super) fn convert(value: Value, to: Type, settings: &Settings) -> Result<Dat
     settings.catalog.check(&converted, to, settings).map(|()| converted)
 }
 
+fn element_of(ty: Type) -> Result<Type, Error> {
+    ty.element()
+        .ok_or_else(|| mismatch(format!("cannot subscript type {ty} because it does not support subscripting")))
+}
+
+/// The subscripts of an array.
+pub(super) fn integers(subscripts: &[Value], settings: &Settings) -> Result<Vec<Datum>, Error> {
+    subscripts.iter().map(|s| convert(s.clone(), Type::Int4, settings)).collect()
+}
+
 /// `whole`, of a declared type, with the part at the end of the path replaced.
 pub(super) fn replaced(
     name: &str,
@@ -135,17 +145,21 @@ pub(super) fn replaced(
             assign(&whole, ty, &[Step::Member], &keys, &convert(new, ty, settings)?, settings)?
         }
         Part::Subscripts(subscripts) => {
-            let element = ty.element().ok_or_else(|| {
-                mismatch(format!("cannot subscript type {ty} because it does not support subscripting"))
-            })?;
-            let subscripts = subscripts
-                .iter()
-                .map(|s| convert(s.clone(), Type::Int4, settings))
-                .collect::<Result<Vec<_>, _>>()?;
+            let (element, subscripts) = (element_of(ty)?, integers(subscripts, settings)?);
             check_dimensions(subscripts.len())?;
             let old = if let Datum::Array(array) = &whole { array.get(&subscripts).cloned() } else { None };
             let item = replaced(name, old.unwrap_or_default(), element, rest, new, settings)?;
             assign(&whole, ty, &[Step::Element(subscripts.len())], &subscripts, &item, settings)?
+        }
+        Part::Slice(_) if ty == Type::Jsonb => return Err(mismatch("jsonb subscript does not support slices")),
+        Part::Slice(_) if !rest.is_empty() => {
+            return Err(mismatch(format!("cannot assign to a field of \"{name}\": a slice is no row")));
+        }
+        Part::Slice(bounds) => {
+            element_of(ty)?;
+            check_dimensions(bounds.len() / 2)?;
+            let (bounds, source) = (integers(bounds, settings)?, convert(new, ty, settings)?);
+            assign(&whole, ty, &[Step::Slice], &bounds, &source, settings)?
         }
     };
     settings.catalog.check(&changed, declared, settings).map(|()| changed)
@@ -216,6 +230,7 @@ impl<'a> Frame<'a> {
             path.push(match part {
                 Part::Field(name) => Part::Field(name.clone()),
                 Part::Subscripts(subscripts) => Part::Subscripts(Box::pin(self.all(subscripts)).await?),
+                Part::Slice(bounds) => Part::Slice(Box::pin(self.all(bounds)).await?),
             });
         }
         if self.assign_element(target.slot, &path, &value)? {

@@ -12,7 +12,7 @@ use isochrone_plan::node::{Node, NodeOp};
 use isochrone_types::containers::array::Array;
 use isochrone_types::{Datum, Error, Type};
 
-use super::frame::{Frame, convert, replaced};
+use super::frame::{Frame, integers, replaced};
 use super::program::{Part, Sql, Target};
 use super::statements::Compiled;
 
@@ -79,11 +79,7 @@ impl Frame<'_> {
             return Ok(false);
         };
         let settings = self.runner.settings();
-        let subscripts = subscripts
-            .iter()
-            .map(|s| convert(s.clone(), Type::Int4, settings))
-            .collect::<Result<Vec<_>, _>>()?;
-        let Some(at) = array.place(&subscripts) else { return Ok(false) };
+        let Some(at) = array.place(&integers(subscripts, settings)?) else { return Ok(false) };
         let old = array.items.get(at).cloned().unwrap_or_default();
         let item = replaced(&self.program.slots[slot].name, old, element, rest, value.clone(), settings)?;
         self.set_items(slot, at, &[item]).map(|()| true)

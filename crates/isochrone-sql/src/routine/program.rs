@@ -64,6 +64,8 @@ impl From<usize> for Target {
 pub(crate) enum Part<T> {
     Field(String),
     Subscripts(Vec<T>),
+    /// The bounds, as [`isochrone_types::containers::assign::Step::Slice`] takes them.
+    Slice(Vec<T>),
 }
 
 pub(crate) enum Query {

@@ -91,20 +91,43 @@ impl Compiler<'_> {
             ));
         }
         while target.path.len() <= PATH_MAX {
-            let mut subscripts = Vec::new();
-            while subscripts.len() < PATH_MAX
-                && let Some(subscript) = self.expression_after("[", &[])?
-            {
-                subscripts.push(subscript);
-                self.t.expect("]")?;
-            }
-            target.path.extend((!subscripts.is_empty()).then_some(Part::Subscripts(subscripts)));
+            target.path.extend(self.subscripts()?);
             if !self.t.eat(".") {
                 return Ok(target);
             }
             target.path.push(Part::Field(self.name()?));
         }
         Err(too_many("the target of an assignment is nested too deep".to_owned()))
+    }
+
+    /// `[i][j]..`, if that is next. Beside a slice, `[n]` means `[1:n]`.
+    fn subscripts(&mut self) -> Result<Option<Part<Sql>>, Error> {
+        let mut all = Vec::new();
+        while all.len() < PATH_MAX && self.t.eat("[") {
+            let first = if self.t.is(":") { self.constant(i32::MIN)? } else { self.expression(&[":"])? };
+            let upper = match self.t.eat(":") {
+                true if self.t.is("]") => Some(self.constant(i32::MAX)?),
+                true => Some(self.expression(&[])?),
+                false => None,
+            };
+            self.t.expect("]")?;
+            all.push((first, upper));
+        }
+        if all.iter().all(|(_, upper)| upper.is_none()) {
+            return Ok((!all.is_empty()).then(|| Part::Subscripts(all.into_iter().map(|s| s.0).collect())));
+        }
+        let mut bounds = Vec::new();
+        for (first, upper) in all {
+            bounds.extend(match upper {
+                Some(upper) => [first, upper],
+                None => [self.constant(1)?, first],
+            });
+        }
+        Ok(Some(Part::Slice(bounds)))
+    }
+
+    fn constant(&mut self, value: i32) -> Result<Sql, Error> {
+        self.sql(&value.to_string(), 0, sql::expression)
     }
 
     pub(super) fn targets(&mut self) -> Result<Vec<Target>, Error> {
