@@ -243,7 +243,7 @@ impl Session {
         })
     }
 
-    /// The plan, and whether it is for this session alone.
+    /// The plan, and whether it calls functions that know the session.
     pub(crate) fn plan_nested(
         &mut self,
         tree: &Tree<ast::Dml>,
@@ -252,7 +252,7 @@ impl Session {
         values: &[Datum],
     ) -> Result<(Arc<Planned>, bool), Error> {
         let outer = self.nesting.variables.replace(variables);
-        let planned = self.plan_with(tree, text, &[], values);
+        let planned = self.new_plan(tree, text, &[], values);
         self.nesting.variables = outer;
         planned.map(|(reference, bound)| (reference.plan, bound))
     }

@@ -187,7 +187,20 @@ impl Session {
     }
 
     /// As [`Session::plan`], for some values of the parameters (PAR1).
-    pub(crate) fn plan_with(
+    fn plan_with(
+        &mut self,
+        tree: &Tree<ast::Dml>,
+        text: &str,
+        declared: &[Option<Type>],
+        values: &[Datum],
+    ) -> Result<(PlanRef, bool), Error> {
+        let (reference, knows_session) = self.new_plan(tree, text, declared, values)?;
+        let is_own = knows_session || reference.plan.depends_on_settings();
+        Ok((reference, is_own))
+    }
+
+    /// The same, but it tells only whether the plan calls functions that know the session.
+    pub(crate) fn new_plan(
         &mut self,
         tree: &Tree<ast::Dml>,
         text: &str,
@@ -207,7 +220,7 @@ impl Session {
         }
         let planned = make_plan(tree, text, &view, declared, values, self.settings.eval())
             .inspect_err(|_| self.current.unplanned_tables = view.tables_named())?;
-        let bound = view.is_session_bound() || planned.depends_on_settings();
+        let bound = view.is_session_bound();
         let reference = PlanRef { plan: planned, stamp, fingerprint: self.settings.fingerprint() };
         Ok((reference, bound))
     }
