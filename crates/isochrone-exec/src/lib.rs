@@ -556,7 +556,7 @@ impl Cursor {
             let mut bytes = 0;
             for r in 0..batch.len() {
                 row.clear();
-                row.extend((0..batch.width()).map(|c| batch.get(c, r).clone()));
+                row.extend(batch.take_row(r));
                 sink.row(&row)?;
                 bytes += row.iter().map(Datum::memory_bytes).sum::<usize>();
                 if bytes >= SINK_BYTES && r + 1 < batch.len() {

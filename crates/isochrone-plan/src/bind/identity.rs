@@ -8,7 +8,7 @@
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_syntax::ast;
-use isochrone_types::row::{decode_row, encode_row};
+use isochrone_types::row::{append_column, decode_row, encode_row};
 use isochrone_types::{Datum, Error, Packed, SqlState, Type};
 
 use super::rows::computed;
@@ -32,8 +32,9 @@ fn position_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
 }
 
 fn encoded<'a>(columns: impl Iterator<Item = (u32, &'a Datum)>) -> Datum {
-    let mut out = Vec::new();
-    encode_row(&Vec::from_iter(columns), &mut out);
+    let mut out = Vec::with_capacity(64);
+    encode_row(&[], &mut out);
+    columns.for_each(|(id, value)| append_column(id, value, &mut out));
     Datum::bytes(out)
 }
 

@@ -32,6 +32,8 @@ pub(super) struct Frame<'a> {
     /// The step that runs.
     pub at: usize,
     pub row_count: u64,
+    /// Room for the parameters of an expression; empty between two.
+    pub operands: Vec<Datum>,
     pub memory: Account,
 }
 
@@ -188,6 +190,7 @@ impl<'a> Frame<'a> {
             field_collations: call.field_collations.iter().cloned().collect(),
             at: 0,
             row_count: 0,
+            operands: Vec::new(),
             memory,
         };
         let inputs =
@@ -218,10 +221,20 @@ impl<'a> Frame<'a> {
             .set((self.memory.held() + value.memory_bytes()).saturating_sub(place.0.memory_bytes()))?;
         if let Datum::Record(row) = &value {
             place.1 = row.ty();
-            self.field_collations.extend(take_collations(&mut value).map(|all| (slot, all)));
+            if let Some(all) = take_collations(&mut value) {
+                self.field_collations.insert(slot, all);
+            }
         }
         place.0 = value;
         Ok(())
+    }
+
+    /// Those of the fields of a record that was assigned.
+    #[inline]
+    pub fn note_collations(&mut self, slot: usize, collations: Option<FieldCollations>) {
+        if let Some(all) = collations {
+            self.field_collations.insert(slot, all);
+        }
     }
 
     pub async fn assign(&mut self, target: &Target, value: Value) -> Result<(), Error> {
@@ -233,16 +246,12 @@ impl<'a> Frame<'a> {
                 Part::Slice(bounds) => Part::Slice(Box::pin(self.all(bounds)).await?),
             });
         }
-        if self.assign_element(target.slot, &path, &value)? {
+        if path.is_empty() {
+            return self.assign_whole(target.slot, value);
+        } else if self.assign_element(target.slot, &path, &value)? {
             return Ok(());
         }
         let slot = &self.program.slots[target.slot];
-        // A NULL of a composite type gives a record its fields.
-        if path.is_empty() && (slot.ty == Type::Unknown || slot.ty == Type::Record && value.1.is_row()) {
-            self.field_collations.remove(&target.slot);
-            let before = std::mem::replace(&mut self.values[target.slot].1, value.1);
-            return self.put(target.slot, value.0).inspect_err(|_| self.values[target.slot].1 = before);
-        }
         let new = replaced(
             &slot.name,
             self.values[target.slot].0.clone(),
@@ -252,6 +261,19 @@ impl<'a> Frame<'a> {
             self.runner.settings(),
         )?;
         self.put(target.slot, new)
+    }
+
+    /// Sets a variable to a value of any type.
+    pub fn assign_whole(&mut self, slot: usize, value: Value) -> Result<(), Error> {
+        let declared = self.program.slots[slot].ty;
+        // A NULL of a composite type gives a record its fields.
+        if matches!(declared, Type::Unknown) || matches!(declared, Type::Record) && value.1.is_row() {
+            self.field_collations.remove(&slot);
+            let before = std::mem::replace(&mut self.values[slot].1, value.1);
+            return self.put(slot, value.0).inspect_err(|_| self.values[slot].1 = before);
+        }
+        let new = convert(value, declared, self.runner.settings())?;
+        self.put(slot, new)
     }
 
     /// A row goes whole to one row variable, or field by field to others. Without a row they get NULLs.
@@ -276,8 +298,8 @@ impl<'a> Frame<'a> {
             && self.values[target.slot].1.is_row()
         {
             let row = record::construct(fields.clone(), row, self.runner.settings())?;
-            self.assign(target, (row, Type::Record)).await?;
-            self.field_collations.extend(collations.map(|all| (target.slot, all)));
+            self.assign_whole(target.slot, (row, Type::Record))?;
+            self.note_collations(target.slot, collations);
             return Ok(());
         }
         let values = row.into_iter().zip(fields.iter().map(|f| f.1)).collect();

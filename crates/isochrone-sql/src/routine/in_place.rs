@@ -13,7 +13,7 @@ use isochrone_types::containers::array::Array;
 use isochrone_types::{Datum, Error, Type};
 
 use super::frame::{Frame, integers, replaced};
-use super::program::{Part, Sql, Target};
+use super::program::{Part, Sql};
 use super::statements::Compiled;
 
 /// A shorter array is copied about as fast.
@@ -86,8 +86,8 @@ impl Frame<'_> {
     }
 
     /// Assigns an expression that appends to the variable's own array. False: nothing was done.
-    pub(super) async fn append(&mut self, Target { slot, path }: &Target, sql: &Sql) -> Result<bool, Error> {
-        let Some((array, element)) = self.long_array(*slot).filter(|_| path.is_empty()) else {
+    pub(super) async fn append(&mut self, slot: usize, sql: &Sql) -> Result<bool, Error> {
+        let Some((array, element)) = self.long_array(slot) else {
             return Ok(false);
         };
         let (length, empty) = (array.items.len(), Datum::array(element, Vec::new()));
@@ -97,10 +97,10 @@ impl Frame<'_> {
             return Ok(false);
         };
         let is_own =
-            |n: usize| compiled.uses.get(n).is_some_and(|used| used.slot == *slot && used.field.is_none());
+            |n: usize| compiled.uses.get(n).is_some_and(|used| used.slot == slot && used.field.is_none());
         let whole = &exprs[*result];
         let Some((own, more)) =
-            appending(whole).filter(|(n, _)| is_own(*n) && whole.ty == self.program.slots[*slot].ty)
+            appending(whole).filter(|(n, _)| is_own(*n) && whole.ty == self.program.slots[slot].ty)
         else {
             return Ok(false);
         };
@@ -112,18 +112,18 @@ impl Frame<'_> {
             if more.ty.element().is_some() { value } else { Datum::array(element, vec![value]) }
         } else if has_one_row && uses_of(&compiled, own) == 1 {
             // With a subquery or a routine, the whole expression runs, on an empty array.
-            let array = std::mem::replace(&mut self.values[*slot].0, empty);
+            let array = std::mem::replace(&mut self.values[slot].0, empty);
             let value = Box::pin(self.value(sql)).await;
-            self.values[*slot].0 = array;
+            self.values[slot].0 = array;
             value?.0
         } else {
             return Ok(false);
         };
-        match (&added, self.long_array(*slot)) {
+        match (&added, self.long_array(slot)) {
             (Datum::Array(added), Some((array, _)))
                 if added.dimensions().len() < 2 && array.takes(added.items.len()) =>
             {
-                self.set_items(*slot, length, &added.items)?
+                self.set_items(slot, length, &added.items)?
             }
             _ => {
                 let Kind::Call(function, _) = &whole.kind else {
@@ -134,12 +134,12 @@ impl Frame<'_> {
                     array => array,
                 };
                 let args = vec![
-                    Expr::constant(self.values[*slot].0.clone(), whole.ty),
+                    Expr::constant(self.values[slot].0.clone(), whole.ty),
                     Expr::constant(last, more.ty),
                 ];
                 let joined =
                     self.runner.evaluate(&Expr::new(Kind::Call(function.clone(), args), whole.ty), &[])?;
-                self.put(*slot, joined)?
+                self.put(slot, joined)?
             }
         }
         Ok(true)

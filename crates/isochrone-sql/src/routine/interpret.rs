@@ -186,8 +186,9 @@ impl<'a> Frame<'a> {
         match op {
             Op::Assign(target, None) => self.assign(target, (Datum::Null, Type::Record)).await?,
             Op::Assign(target, Some(sql)) => {
-                if matches!(self.values[target.slot].0, Datum::Array(_))
-                    && Box::pin(self.append(target, sql)).await?
+                if target.path.is_empty()
+                    && matches!(self.values[target.slot].0, Datum::Array(_))
+                    && Box::pin(self.append(target.slot, sql)).await?
                 {
                     return Ok(());
                 }
@@ -196,7 +197,7 @@ impl<'a> Frame<'a> {
                     && [value.1, self.program.slots[target.slot].ty] == [Type::Record; 2];
                 let collations = if is_record { self.value_collations(sql)? } else { None };
                 self.assign(target, value).await?;
-                self.field_collations.extend(collations.map(|all| (target.slot, all)));
+                self.note_collations(target.slot, collations);
             }
             Op::NameCursor(slot) => self.put(*slot, Datum::text(&self.program.slots[*slot].name))?,
             Op::Jump(to) => c.next = *to,
@@ -460,6 +461,7 @@ impl<'a> Frame<'a> {
             }
         };
         match targets {
+            [target] if target.path.is_empty() => self.assign_whole(target.slot, value)?,
             [target] => self.assign(target, value).await?,
             _ => {
                 let values = members(&value, self.runner.settings())?;

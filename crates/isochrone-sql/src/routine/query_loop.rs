@@ -79,8 +79,7 @@ impl QueryLoop {
             }
         }
         let mut row =
-            (self.at < self.answer.rows.len()).then(|| self.answer.rows.row(self.at)).transpose()?;
-        self.answer.rows.release_before(self.at);
+            (self.at < self.answer.rows.len()).then(|| self.answer.rows.take_row(self.at)).transpose()?;
         self.at += 1;
         let key = row.as_mut().map(|row| row.drain(self.columns.len()..).next().unwrap_or_default());
         if let Some(position) = &self.position {

@@ -431,8 +431,12 @@ impl Frame<'_> {
         if let Some(compiled) = self.compile(sql, None)?
             && let Some(e) = compiled.expression()
         {
-            let parameters = self.parameters(&compiled, None);
-            return Ok((self.runner.evaluate(e, &parameters)?, e.ty));
+            for used in &compiled.uses {
+                self.operands.push(used.read(&self.values[used.slot].0));
+            }
+            let value = self.runner.evaluate(e, &self.operands);
+            self.operands.clear();
+            return Ok((value?, e.ty));
         }
         let mut answer = self.statement(sql, None, 2).await?;
         match (answer.columns.as_deref().unwrap_or_default(), answer.rows.len()) {
