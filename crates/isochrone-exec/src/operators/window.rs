@@ -48,6 +48,8 @@ struct Partition {
 struct CallRun {
     /// Of the frame's bounds.
     offsets: [Datum; 2],
+    /// The groups at which the last RANGE frame started and ended.
+    range_bounds: [usize; 2],
     /// Of `ntile`: the first number that was not NULL, and its row.
     buckets: Option<(usize, usize)>,
     /// The aggregate of the rows in `covered`.
@@ -236,13 +238,14 @@ impl Partition {
         Ok(())
     }
 
-    /// The group at which a RANGE frame starts (`side` 0) or before which it ends (1).
+    /// The group at which a RANGE frame starts (`side` 0) or before which it ends (1). It is sought from the
+    /// `last` one on, which is mostly near.
     fn range_bound(
         &self,
         window: &Window,
         step: &ResolvedFunction,
         offset: &Datum,
-        side: usize,
+        (side, last): (usize, usize),
         x: &Exec<'_>,
     ) -> Result<usize, Error> {
         let order = &window.order[0];
@@ -261,16 +264,23 @@ impl Partition {
             Err(e) if e.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => (None, step.name == "+"),
             limit => (Some(limit?), false),
         };
-        let (mut low, mut high) = (0, self.groups.len() - 1);
-        while low < high {
-            let middle = low.midpoint(high);
-            let before = match (key(middle)?, &limit) {
+        let is_before = |group: usize| {
+            key(group).map(|key| match (key, &limit) {
                 (Datum::Null, _) => order.nulls_first,
                 (key, None) => (above && !is_nan(&key)) != order.desc,
                 (key, Some(limit)) if key == *limit => side == 1,
                 (key, Some(limit)) => compare(&key, limit).is_lt() != order.desc,
-            };
-            if before { low = middle + 1 } else { high = middle }
+            })
+        };
+        let mut low = if last > 0 && is_before(last - 1)? { last } else { 0 };
+        let (mut high, mut stride) = (self.groups.len() - 1, 0);
+        while low < high {
+            let probe = (low + stride).min(low.midpoint(high));
+            if is_before(probe)? {
+                (low, stride) = (probe + 1, 2 * stride + 1);
+            } else {
+                high = probe;
+            }
         }
         Ok(low)
     }
@@ -313,7 +323,7 @@ impl CallRun {
 
     /// The frame of the current row, in pieces: all of it is in the first where nothing is excluded.
     fn frame(
-        &self,
+        &mut self,
         call: &WindowCall,
         window: &Window,
         p: &Partition,
@@ -327,7 +337,11 @@ impl CallRun {
             let from =
                 |at: usize| if bound.following { at.saturating_add(count) } else { at.saturating_sub(count) };
             ends[side] = match &bound.step {
-                Some(step) => p.groups[p.range_bound(window, step, offset, side, x)?],
+                Some(step) => {
+                    let last = self.range_bounds[side].min(p.groups.len() - 1);
+                    self.range_bounds[side] = p.range_bound(window, step, offset, (side, last), x)?;
+                    p.groups[self.range_bounds[side]]
+                }
                 None if call.frame.rows => from(p.row + side).min(p.rows.len()),
                 None => p.groups[from(p.group + side).min(p.groups.len() - 1)],
             };
