@@ -592,5 +592,7 @@ pub async fn run_to_sink(
     {
         return Ok(outcome);
     }
-    Cursor::with_variables(plan.clone(), params, context.activity.account()).run_to_sink(context, sink, 0).await
+    Cursor::with_variables(plan.clone(), params, context.activity.account())
+        .run_to_sink(context, sink, 0)
+        .await
 }

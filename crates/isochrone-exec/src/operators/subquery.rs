@@ -27,7 +27,9 @@ pub(crate) async fn answer(number: usize, kind: &SubKind, x: &mut Exec<'_>) -> R
                 let message = "more than one row returned by a subquery used as an expression";
                 return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
             }
-            SubKind::Scalar => values.push(sub.slots.last().map_or(Datum::Null, |s| batch.get(*s, 0).clone())),
+            SubKind::Scalar => {
+                values.push(sub.slots.last().map_or(Datum::Null, |s| batch.get(*s, 0).clone()))
+            }
             SubKind::Array(_) => {
                 let column = sub.slots.last().map_or(&[][..], |slot| batch.column(*slot));
                 // The list is half empty after it has grown, and is copied once.

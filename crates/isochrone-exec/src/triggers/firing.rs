@@ -136,7 +136,8 @@ impl DeferredTriggers {
         at: &mut usize,
         due: impl Fn(&Trigger) -> bool,
     ) -> Result<Option<(Firing, usize)>, Error> {
-        let next = self.queue.iter().skip(*at).position(|entry| entry.fired == 0 && due(&entry.bound.trigger));
+        let next =
+            self.queue.iter().skip(*at).position(|entry| entry.fired == 0 && due(&entry.bound.trigger));
         let (Some(skipped), Some(kept)) = (next, &self.kept) else { return Ok(None) };
         *at += skipped;
         let rows = kept.0.with_row(*at, |row| [row[0].clone(), row[1].clone()])?;

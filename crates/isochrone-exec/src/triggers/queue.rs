@@ -249,8 +249,10 @@ impl Queue {
     pub fn load(&self, row: usize, deferred: bool) -> Result<Option<(Firing, usize)>, Error> {
         let stored = self.stored.as_ref().ok_or_else(|| Error::internal("a stored trigger has no rows"))?;
         stored.with_row(row, |row| {
-            let Kind { bound, event, group, is_deferred } = &self.kinds[row[0].as_i64().unwrap_or(0) as usize];
-            let firing = || Firing { bound: bound.clone(), event: *event, rows: [row[1].clone(), row[2].clone()] };
+            let Kind { bound, event, group, is_deferred } =
+                &self.kinds[row[0].as_i64().unwrap_or(0) as usize];
+            let firing =
+                || Firing { bound: bound.clone(), event: *event, rows: [row[1].clone(), row[2].clone()] };
             (*is_deferred == deferred).then(|| (firing(), *group))
         })
     }
@@ -277,7 +279,9 @@ impl Queue {
         if self.tasks.is_empty() {
             return None;
         }
-        self.kinds.iter_mut().for_each(|kind| kind.is_deferred = deferred.defers_trigger(&kind.bound.trigger));
+        self.kinds
+            .iter_mut()
+            .for_each(|kind| kind.is_deferred = deferred.defers_trigger(&kind.bound.trigger));
         let deferred_kinds = self.kinds.iter().filter(|kind| kind.is_deferred).count();
         let mut later = Vec::new();
         self.round = std::mem::take(&mut self.tasks).into();

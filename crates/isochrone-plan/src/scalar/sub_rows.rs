@@ -92,13 +92,18 @@ pub(super) fn any(
 impl SubRows {
     /// The bytes that its stores are charged for.
     pub fn stored_bytes(&self) -> usize {
-        self.listed.iter().chain(self.sorted.iter().map(|sorted| &sorted.rows)).map(RowStore::memory_bytes).sum()
+        self.listed
+            .iter()
+            .chain(self.sorted.iter().map(|sorted| &sorted.rows))
+            .map(RowStore::memory_bytes)
+            .sum()
     }
 
     /// `left IN (rows)`; `None` is NULL.
     pub(super) fn has(&self, left: &[Datum], interrupt: &Interrupt) -> Result<Option<bool>, Error> {
         // With NULLs it is unknown, unless every row differs in a column where neither side is NULL.
-        let may_equal = |row: &[Datum]| row.iter().zip(left).all(|(a, b)| a.is_null() || b.is_null() || a == b);
+        let may_equal =
+            |row: &[Datum]| row.iter().zip(left).all(|(a, b)| a.is_null() || b.is_null() || a == b);
         let is_in = |store: Option<&RowStore>| any(store, interrupt, |row| Ok(may_equal(row)));
         if left.iter().any(Datum::is_null) {
             interrupt.check()?;

@@ -107,8 +107,9 @@ pub(super) fn convert(value: Value, to: Type, settings: &Settings) -> Result<Dat
 }
 
 fn element_of(ty: Type) -> Result<Type, Error> {
-    ty.element()
-        .ok_or_else(|| mismatch(format!("cannot subscript type {ty} because it does not support subscripting")))
+    ty.element().ok_or_else(|| {
+        mismatch(format!("cannot subscript type {ty} because it does not support subscripting"))
+    })
 }
 
 /// The subscripts of an array.
@@ -153,7 +154,9 @@ pub(super) fn replaced(
             let item = replaced(name, old.unwrap_or_default(), element, rest, new, settings)?;
             assign(&whole, ty, &[Step::Element(subscripts.len())], &subscripts, &item, settings)?
         }
-        Part::Slice(_) if ty == Type::Jsonb => return Err(mismatch("jsonb subscript does not support slices")),
+        Part::Slice(_) if ty == Type::Jsonb => {
+            return Err(mismatch("jsonb subscript does not support slices"));
+        }
         Part::Slice(_) if !rest.is_empty() => {
             return Err(mismatch(format!("cannot assign to a field of \"{name}\": a slice is no row")));
         }

@@ -73,7 +73,9 @@ impl Runner<'_> {
     pub fn row_store(&self) -> RowStore {
         match self {
             Runner::Session(session) => session.ctx.row_store(),
-            Runner::Detached(detached) => RowStore::new(self.account(), detached.names.db.store().temp_space()),
+            Runner::Detached(detached) => {
+                RowStore::new(self.account(), detached.names.db.store().temp_space())
+            }
         }
     }
 

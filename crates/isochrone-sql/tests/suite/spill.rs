@@ -136,13 +136,109 @@ const KEPT: &[&str] = &[
     "select * from seen order by n",
 ];
 
-#[tokio::test]
-async fn rows_that_are_kept_for_later_spill_too() {
+/// Runs the statements with much memory and with little. One that must fail has its code in a comment.
+async fn agree(statements: &[&str]) {
     let (mut large, (mut small, _, temp)) = (Client::new(&database()).await, spilling(u64::MAX).await);
     large.ok(TABLES).await;
-    for sql in KEPT {
+    for sql in statements {
         let (expected, got) = (large.run(sql).await, small.run(sql).await);
-        assert!(!got.contains("ERROR") && got == expected, "{sql}: {got} for {expected}");
+        let error = sql.split_once("-- ").map(|(_, code)| format!("ERROR {code}"));
+        assert!(error.map_or(!got.contains("ERROR"), |error| got.contains(&error)), "{sql}: {got}");
+        assert_eq!(got, expected, "{sql}");
     }
     assert_eq!(temp.bytes(), 0);
+}
+
+#[tokio::test]
+async fn rows_that_are_kept_for_later_spill_too() {
+    agree(KEPT).await;
+}
+
+#[tokio::test]
+async fn the_sets_of_routines_spill() {
+    agree(&[
+        "create function words(n int) returns setof text language plpgsql immutable as
+         $$ begin for i in 1..n loop return next i || repeat('x', 200); end loop; end $$",
+        "create function whole() returns setof t language plpgsql as
+         $$ begin return query select * from t order by id; return next null; return query table t; end $$",
+        "create function pairs(out id int, out a t[]) returns setof record language sql as 'select id, array[t] from t'",
+        "select count(*), sum(n), count(*) filter (where w = n || repeat('x', 200)) from words(30000) with ordinality f(w, n)",
+        "select count(distinct a), count(b) from (select words(30000) a, words(20000) b) q",
+        "select count(*), count(id), sum(k), max(s) from whole()",
+        "select * from whole() offset 29999 limit 3",
+        "select g, (select count(*) from words(g * 10000)) from generate_series(0, 3) g",
+        "select sum(id), max(a[1].s) from pairs()",
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn deferred_triggers_spill_and_keep_their_order() {
+    agree(&[
+        "create table seen (n serial, name text, id int, s text)",
+        "create function see() returns trigger language plpgsql as
+         $$ begin if new.id % 6000 < 2 then insert into seen (name, id, s) values (tg_name, new.id, old.s); end if; return null; end $$",
+        "create constraint trigger a after update on t initially deferred for each row execute function see()",
+        "create constraint trigger b after update on t deferrable for each row execute function see()",
+        "begin",
+        "update t set k = 1 where id <= 15000",
+        "savepoint p",
+        "update t set k = 2 where id > 20000",
+        "set constraints a immediate",
+        "select name, id, s from seen order by n",
+        "rollback to p",
+        "update t set k = 3 where id between 17000 and 19000",
+        "commit",
+        "select name, id, s from seen order by n",
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn long_upserts_and_merges_know_the_rows_that_they_have_changed() {
+    agree(&[
+        "create table u (s text primary key, n int)",
+        "insert into u select s, id from t on conflict (s) do update set n = 0",
+        "insert into u select s, id from t on conflict (s) do update set n = u.n + excluded.n",
+        "insert into u select s, id from t union all select s, 0 from t where id = 25000
+         on conflict (s) do update set n = 0 -- 21000",
+        "insert into u select s, id from t union all select s, 0 from t where id = 5
+         on conflict (s) do update set n = 0 -- 21000",
+        "merge into u using t on u.s = t.s when matched and id % 9 = 0 then delete when matched then update set n = n + 1",
+        "merge into u using (select s from t union all select s from t where id = 5) t on u.s = t.s
+         when matched then update set n = 0 -- 21000",
+        "with first as (update u set n = -n returning 1) delete from u where n > 100",
+        "select count(*), sum(n) from u",
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn the_arguments_of_aggregates_spill() {
+    agree(&[
+        "select md5(string_agg(left(s, 3), '' order by s desc)), md5(array_agg(id order by k nulls first, s)::text) from t",
+        "select percentile_disc(array[0, 0.37, 1]) within group (order by s), mode() within group (order by hot || right(s, 80)),
+             percentile_cont(0.123) within group (order by k desc) from t",
+        "select id % 3, percentile_disc(0.5) within group (order by s), md5(string_agg(distinct left(s, 3), '')) from t group by 1 order by 1",
+        "select sum(hashtext(a)), sum(hashtext(b)) from
+             (select string_agg(s, '' order by s) a, string_agg(s, '') b from (select * from t order by id offset 0) t group by id % 100) q",
+        "select sum(hashtext(a::text)) from (select array_agg(s) a from (select * from t order by id offset 0) t group by id % 100) q",
+        "create function mix(text, text) returns text language plpgsql as 'begin return md5($1 || $2); end'",
+        "create aggregate mixed(text) (sfunc = mix, stype = text, initcond = '')",
+        "select id % 2, mixed(s order by k, id) from t group by 1 order by 1",
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn the_rows_of_subqueries_spill() {
+    agree(&[
+        "select count(*), count(*) filter (where s in (select s from t where id % 7 > 0)) from t where id % 9 = 0",
+        "select count(*) from t where id % 9 = 0 and s not in (select s from t where id % 7 > 0)",
+        "select (k, s) in (select k, s from t where id % 7 > 0), count(*) from t where id % 151 = 0 group by 1 order by 1",
+        "select null::text in (select s from t), 'x' not in (select nullif(s, md5('30000') || repeat('x', 80)) from t)",
+        "select id, s < all (select s from t where id > 9), s <= any (select s from t) from t where id < 4 order by id",
+        "select (select s from t) -- 21000",
+    ])
+    .await;
 }

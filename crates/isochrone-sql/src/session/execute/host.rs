@@ -63,7 +63,12 @@ impl HostSession for Session {
 
     fn defer(&mut self, firing: Firing) -> Result<(), Error> {
         let ddl = &mut self.txn.active_mut().expect("no transaction ends while a plan runs").ddl;
-        ddl.triggers.push(firing, ddl.deferred.position(), &self.ctx.activity, self.ctx.db.store().temp_space())
+        ddl.triggers.push(
+            firing,
+            ddl.deferred.position(),
+            &self.ctx.activity,
+            self.ctx.db.store().temp_space(),
+        )
     }
 
     fn act_as_owner(&mut self, oid: u32) -> Definer {
