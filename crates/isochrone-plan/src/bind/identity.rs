@@ -6,7 +6,7 @@
 //!
 //! Failure: 0A000 for `cmin` and `cmax`; 24000 for a cursor that is on no row of the table.
 
-use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::descriptor::{ROW_ID_COLUMN, TableDescriptor};
 use isochrone_syntax::ast;
 use isochrone_types::row::{append_column, decode_row, encode_row};
 use isochrone_types::{Datum, Error, Packed, SqlState, Type};
@@ -29,6 +29,11 @@ fn key_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
 fn position_of(table: &TableDescriptor, cols: &[ColId]) -> Vec<Expr> {
     let stored = location_columns(table).map(|[_, key]| Expr::col(cols[key], Type::Bytea));
     key_of(table, cols).into_iter().chain(stored).collect()
+}
+
+/// The parts of a position are numbered after this. So a key that was dropped since is not taken for a row id.
+fn parts_after(table: &TableDescriptor) -> u32 {
+    if table.primary.is_opaque() { ROW_ID_COLUMN } else { 0 }
 }
 
 fn encoded<'a>(columns: impl Iterator<Item = (u32, &'a Datum)>) -> Datum {
@@ -135,7 +140,7 @@ impl Binder<'_> {
         for same in tables.chunk_by(|a, b| a.0.table_id == b.0.table_id) {
             let [(table, cols)] = same else { continue };
             let key = position_of(table, cols);
-            widths.push((table.table_id, key.len()));
+            widths.push((table.table_id, parts_after(table) + 1, key.len()));
             parts.extend(key);
         }
         if parts.is_empty() {
@@ -144,9 +149,9 @@ impl Binder<'_> {
         let position = computed("position", parts, Type::Bytea, move |a, _| {
             let mut values = a.iter();
             let keys = Vec::from_iter(
-                widths.iter().map(|(_, width)| encoded((1..).zip(values.by_ref().take(*width)))),
+                widths.iter().map(|(_, first, width)| encoded((*first..).zip(values.by_ref().take(*width)))),
             );
-            Ok(encoded(widths.iter().map(|(table_id, _)| *table_id).zip(&keys)))
+            Ok(encoded(widths.iter().map(|(table_id, ..)| *table_id).zip(&keys)))
         });
         let col = self.new_col("position", Type::Bytea);
         if let Rel::Project { exprs, .. } = &mut query.rel {
@@ -178,8 +183,8 @@ impl Binder<'_> {
         let position = self.call(CURSOR_POSITION, vec![name])?;
         let mut equal = Vec::new();
         let parts = position_of(table, cols);
-        let last = parts.len() as u32;
-        for (id, column) in (1..).zip(parts) {
+        let last = parts_after(table) + parts.len() as u32;
+        for (id, column) in (parts_after(table) + 1..).zip(parts) {
             let table_id = table.table_id;
             let other = format!(
                 "cursor \"{}\" is not a simply updatable scan of table \"{}\"",
