@@ -140,6 +140,10 @@ SHADOWS = [
     "CREATE DOMAIN {} AS int CHECK (false)",
     "CREATE SEQUENCE {} MAXVALUE 2",
 ]
+# The writes make duplicates of the former key, but leave the order by any other column certain.
+DROP_KEY = """ALTER TABLE @t DROP CONSTRAINT t_pkey{};
+UPDATE @t SET @t.k = 1 WHERE @t.b = 100; DELETE FROM @t WHERE @t.k = 3;
+INSERT INTO @t (@t.k, @t.a, @t.b, @t.m) VALUES (1, 20, 300, '@e.hi')"""
 OVERLOADS = ["n int", "n numeric", "n int, o int"]
 
 # How each kind is made, and what shows its meaning. {v} is a value and {c} a condition that holds at first.
@@ -247,6 +251,8 @@ class Catalog:
         """Draws a change, and takes the names that result from it."""
         o = rng.choice([*self.objects.values(), *(self.objects[name] for name in "ttuep")])
         was, draw, cascade = str(o), rng.random(), rng.choice(["", "", " CASCADE"])
+        if o is self.objects["t"] and rng.random() < 0.2:
+            return self.fill(DROP_KEY.format(cascade))
         if o.parts and rng.random() < 0.6:
             return change_part(rng, o, cascade)
         if draw < 0.3:

@@ -29,6 +29,8 @@ PROBES_PER_STEP = 2
 SEEDS_PER_CLUSTER = 20
 UNSUPPORTED = "0A000"
 AMBIGUOUS_FUNCTION = "42725"
+# These are kept apart. Isochrone wants the index when a body is defined, and PostgreSQL only when it runs.
+DROPS_KEY, NEEDS_KEY = "DROP CONSTRAINT t_pkey", "ON CONFLICT"
 NAME_TAKEN = ("42P07", "42710", "42723")
 FUNCTIONS_NAMED_LIKE_DOMAINS = "SELECT FROM pg_proc, pg_type WHERE typtype = 'd' AND proname = typname"
 SEQUENCES_NAMED_LIKE_TYPES = (
@@ -143,6 +145,8 @@ class Seed:
             query=query,
             write=write,
         )
+        if NEEDS_KEY in sql and any(DROPS_KEY in earlier for earlier in self.history):
+            return
         if "@h" in template:
             self.catalog.objects[name] = cases.with_parts("TABLE", name, "k a b", "kept")
             self.apply(pair, self.catalog.fill(cases.HOLDER.replace("@h", f"@{name}")))
@@ -155,7 +159,11 @@ class Seed:
 
     def change(self, pair: Pair) -> None:
         changed = copy.deepcopy(self.catalog)
-        if self.apply(pair, changed.change(self.rng)):
+        sql = changed.change(self.rng)
+        if DROPS_KEY in sql and any(NEEDS_KEY in definition for definition in self.probes.values()):
+            return
+        if self.apply(pair, sql):
+            self.counts["dropped keys"] += DROPS_KEY in sql
             self.catalog = changed
             self.counts["changes"] += 1
 

@@ -29,6 +29,8 @@ async fn the_requests_do_not_grow_with_the_rows() {
         ("alter table t alter name type label", false),
         ("alter table t alter n set not null", false),
         ("alter table t alter k set not null", false),
+        ("alter table t drop constraint t_pkey", false),
+        ("alter table t drop k", false),
         ("alter table t add shop int references shop", false),
         ("alter table t add shop int, add foreign key (shop) references shop", false),
         ("alter table t add made date not null default current_date", false),

@@ -22,6 +22,7 @@ mod defaults;
 mod defined_objects;
 mod definitions;
 mod depth;
+mod dropped_keys;
 mod foreign_keys;
 mod gateways;
 mod hierarchies;

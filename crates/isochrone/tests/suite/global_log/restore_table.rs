@@ -469,3 +469,36 @@ async fn the_rows_must_pass_a_check_whose_function_was_replaced() {
     );
     check(&client, &script).await;
 }
+
+#[tokio::test]
+async fn opaque_row_ids_come_back_and_are_not_given_twice() {
+    let (dir, _server, client) = start().await;
+    let place = format!("'{}'", dir.path().join("backups").display());
+    let setup = format!(
+        "CREATE TABLE t (k int PRIMARY KEY, u int UNIQUE); INSERT INTO t VALUES (1, 1), (2, 2)
+        BACKUP INTO {place}
+        SELECT pg_create_logical_replication_slot('s', 'test_decoding')
+        UPDATE t SET u = 4 WHERE k = 2; ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (1, 3)
+        BACKUP INTO LATEST IN {place}"
+    );
+    run(&client, &setup).await;
+    let then = as_of_now(&client).await;
+    run(&client, &format!("UPDATE t SET k = 9 WHERE u = 1\nRESTORE TABLE t {then}")).await;
+    assert_eq!(
+        answer(&client, CHANGES).await.replace("[integer]", ""),
+        "UPDATE: k:2 u:4\nINSERT: k:1 u:3\nUPDATE: k:9 u:1\nUPDATE: k:1 u:1"
+    );
+    // The key of an empty table leaves ordinary row ids.
+    let rekey = "ALTER TABLE t ADD PRIMARY KEY (k); ALTER TABLE t DROP CONSTRAINT t_pkey";
+    for (table, restore) in [
+        ("copy", format!("RESTORE TABLE t AS copy FROM {place}")),
+        ("twin", format!("RESTORE TABLE t AS twin {then}")),
+        ("t", format!("DROP TABLE t\nRESTORE TABLE t {then}")),
+        ("t", format!("DELETE FROM t WHERE u > 1; {rekey}\nRESTORE TABLE t {then}")),
+        ("t", format!("TRUNCATE t; {rekey}\nRESTORE TABLE t {then}")),
+    ] {
+        run(&client, &format!("{restore}\nINSERT INTO {table} VALUES (2, 5), (2, 6)")).await;
+        let rows = answer(&client, &format!("SELECT * FROM {table} ORDER BY u")).await;
+        assert_eq!(rows, "1|1\n1|3\n2|4\n2|5\n2|6", "{restore}");
+    }
+}
