@@ -61,7 +61,11 @@ async fn the_start_of_a_row_id_is_not_taken_for_a_whole_one() {
         (r"_rowid > '\x01'", "5"),
         (r"_rowid <= '\x03'", "4"),
     ] {
-        assert_eq!(c.rows(&format!("select count(*) from t where {condition}")).await, [count], "{condition}");
+        assert_eq!(
+            c.rows(&format!("select count(*) from t where {condition}")).await,
+            [count],
+            "{condition}"
+        );
     }
 }
 
