@@ -23,10 +23,22 @@ struct Mine {
     reserved: VecDeque<(u32, Drawn)>,
     current: BTreeMap<u32, i64>,
     last: Option<u32>,
+    /// What those two were before the statement, of the sequences that it has used.
+    current_before: Vec<(u32, Option<i64>)>,
+    last_before: Option<u32>,
     /// The last `setval` of each counter: in this attempt at the statement, and in earlier ones.
     set: BTreeMap<u32, (i64, bool)>,
     set_earlier: BTreeMap<u32, (i64, bool)>,
     catalog: Option<Arc<CatalogSnapshot>>,
+}
+
+impl Mine {
+    fn set_current(&mut self, sequence: u32, value: i64) {
+        let before = self.current.insert(sequence, value);
+        if !self.current_before.iter().any(|(used, _)| *used == sequence) {
+            self.current_before.push((sequence, before));
+        }
+    }
 }
 
 /// The sequences as one session sees them.
@@ -69,9 +81,17 @@ impl SessionSequences {
     }
 
     /// An attempt at a statement begins. A retry must not repeat a `setval`: that would set the sequence back
-    /// below the values that others have drawn since.
+    /// below the values that others have drawn since. Nor do `currval` and `lastval` show it the attempt before.
     pub fn begin_attempt(&self, is_retry: bool) {
         self.with(|m| {
+            for (sequence, before) in m.current_before.drain(..).filter(|_| is_retry) {
+                match before {
+                    Some(value) => m.current.insert(sequence, value),
+                    None => m.current.remove(&sequence),
+                };
+            }
+            m.last = if is_retry { m.last_before } else { m.last };
+            m.last_before = m.last;
             m.set_earlier.append(&mut m.set);
             if !is_retry && !m.set_earlier.is_empty() {
                 m.set_earlier.clear();
@@ -173,7 +193,7 @@ impl Sequences for SessionSequences {
                 let message = format!("nextval: reached maximum value of sequence \"{}\"", descriptor.name);
                 return Err(Error::new(SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message));
             }
-            m.current.insert(sequence, value);
+            m.set_current(sequence, value);
             m.last = Some(sequence);
             Ok(value)
         })
@@ -219,7 +239,7 @@ impl Sequences for SessionSequences {
             self.with(|m| {
                 m.set.insert(descriptor.counter, (value, called));
                 if called {
-                    m.current.insert(sequence, value);
+                    m.set_current(sequence, value);
                 }
             });
             Ok(())
