@@ -60,6 +60,8 @@ pub trait HostSession: Send {
     /// and settings as they are once those are locked.
     fn begin_revert(&mut self, tables: BTreeSet<u32>) -> BoxFuture<'_, Result<Consumer, Error>>;
 
+    /// Comes before a wait for anything but rows, and before an effect that a rollback does not undo (NE6).
+    fn before_effect(&mut self) -> BoxFuture<'_, Result<(), Error>>;
     /// Queues the firing of a deferred trigger, behind the checks that were deferred so far.
     fn defer(&mut self, firing: Firing) -> Result<(), Error>;
     /// Makes the owner of a table the current role (AU2). Returns what to give [`HostSession::set_definer`]
@@ -93,6 +95,11 @@ impl Host<'_> {
             Host::Session(session) => Ok(*session),
             _ => Err(Error::unsupported("a routine or a trigger in this place")),
         }
+    }
+
+    /// See [`HostSession::before_effect`].
+    pub(crate) async fn before_effect(&mut self) -> Result<(), Error> {
+        if let Host::Session(session) = self { session.before_effect().await } else { Ok(()) }
     }
 
     /// The transaction and its table locks.

@@ -561,22 +561,28 @@ impl Cursor {
                 bytes += row.iter().map(Datum::memory_bytes).sum::<usize>();
                 if bytes >= SINK_BYTES && r + 1 < batch.len() {
                     bytes = 0;
-                    let _slow = context.activity.waits_for(Wait::ClientWrite);
-                    sink.ready().await?;
+                    await_sink(context, sink).await?;
                 }
             }
             row.clear();
             given += batch.len() as u64;
             drop(batch);
             self.state.release(held);
-            let slow = context.activity.waits_for(Wait::ClientWrite);
-            sink.ready().await?;
-            drop(slow);
+            await_sink(context, sink).await?;
             if rows_max > 0 && given >= rows_max {
                 return Ok(RunOutcome { rows: given, complete: false });
             }
         }
     }
+}
+
+/// Waits until the sink takes more rows.
+async fn await_sink(context: &mut ExecContext<'_>, sink: &mut dyn RowSink) -> Result<(), Error> {
+    if matches!(context.txn, Host::Session(_)) && sink.is_about_to_send() {
+        context.txn.before_effect().await?;
+    }
+    let _slow = context.activity.waits_for(Wait::ClientWrite);
+    sink.ready().await
 }
 
 /// Runs a plan to its end. The short way is taken where there is one.

@@ -33,7 +33,7 @@ pub use counter::{counter_bytes, counter_value};
 pub use error::{Conflict, Error};
 pub use isochrone_placement::row_ids;
 pub use lock::{Lock, LockMode};
-pub use options::{ClockWaits, Committed, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
+pub use options::{ClockWaits, Committed, Deferral, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
 pub use read::{BatchRead, Computed, Found, Offer, Page, Read, ReadAs, ScanOptions, Validate};
 pub use sort::by_key::{Sorted, Sorter};
 pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow};

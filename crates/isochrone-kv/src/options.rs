@@ -18,6 +18,19 @@ pub enum Isolation {
     Serializable,
 }
 
+/// What a transaction may put off, once it has made many requests to other nodes for single rows (ADR 107).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Deferral {
+    /// Nothing.
+    #[default]
+    Nothing,
+    /// At READ COMMITTED, statements may share a snapshot for a short time, until a lock is requested.
+    Snapshots,
+    /// Writers' locks may also be requested late, in batches. At READ COMMITTED any operation may then fail with a
+    /// conflict, after which the caller must undo all that ran since it allowed this, and run it again.
+    Locks,
+}
+
 /// Which state of the database a transaction reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Snapshot {

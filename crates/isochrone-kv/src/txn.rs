@@ -7,7 +7,7 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
 use crate::{
-    BatchRead, BoxFuture, Columns, Error, Found, Isolation, Lock, LockMode, Offer, Page, Read, ScanOptions,
+    BatchRead, BoxFuture, Columns, Deferral, Error, Found, Isolation, Lock, LockMode, Offer, Page, Read, ScanOptions,
     Validate,
 };
 #[cfg(doc)]
@@ -84,7 +84,7 @@ pub trait KvTxn: Send {
 
     /// The timestamp reads run at now.
     fn read_ts(&self) -> Timestamp;
-    /// A statement begins: at READ COMMITTED the snapshot moves to now.
+    /// A statement begins: at READ COMMITTED the snapshot moves to now, or to a shared one ([`Deferral`]).
     fn begin_statement(&mut self);
     /// Makes a snapshot of which nothing was read yet certain: it moves above all that any node has
     /// acknowledged, so that no read has to move it later, which could fail (OB1). It costs one round to the
@@ -169,12 +169,13 @@ pub trait KvTxn: Send {
         key: &'a [u8],
         range: &'a KeyRange,
     ) -> BoxFuture<'a, Result<Vec<Key>, Error>>;
-    /// Whether writers' locks may be requested late, in batches, once many rows at other nodes have been locked one by
-    /// one. That applies above READ COMMITTED, where a row that another transaction changes is a conflict anyway.
-    fn postpone_locks(&mut self, may: bool);
+    /// Says what may be put off from now on. [`KvTxn::take_postponed_locks`] must come before any change, or else a
+    /// rollback of what ran meanwhile must follow.
+    fn allow_deferral(&mut self, deferral: Deferral);
     /// Would the lock of this key be postponed, if its row has been read ahead?
     fn postpones_lock(&self, key: &[u8]) -> bool;
-    /// Requests the locks that were postponed, and waits for their holders.
+    /// Requests the locks that were postponed, and waits for their holders. At READ COMMITTED it ends a shared snapshot,
+    /// and fails rather than wait. It also fails if an earlier operation did for that reason, and in no other case.
     fn take_postponed_locks(&mut self) -> BoxFuture<'_, Result<(), Error>>;
     /// Does it hold a lock on this key, in any mode? With very many locks it may say so wrongly.
     fn holds_lock(&self, key: &[u8]) -> bool;

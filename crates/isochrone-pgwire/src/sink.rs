@@ -139,6 +139,10 @@ impl<W: AsyncWrite + Unpin + Send> RowSink for WireSink<'_, W> {
         })
     }
 
+    fn is_about_to_send(&self) -> bool {
+        self.out.is_full()
+    }
+
     fn sent(&self) -> bool {
         self.out.statement_sent()
     }

@@ -46,6 +46,8 @@ isochrone_base::bugs! {
     "index-read-trusts-locks" [X13] "an index is read without validating the written rows";
     "refilled-key-keeps-its-entries" [X13] "a deleted row's entries lead to the next row of its key";
     "postponed-locks-are-not-taken" [LA4] "the rows that a long loop has written stay unlocked";
+    "shared-reads-are-not-validated" [LA6] "a loop misses what the last holder of its lock has written";
+    "statement-stays-at-a-shared-snapshot" [LA6] "a statement reads on below the locks that came before it";
     "batch-keeps-later-locks" [LA1] "a batch over several shards holds rows behind one that it has to wait for";
     "compared-commit-is-pushed" [T6] "a commit is pushed above its comparison of columns";
     "rows-never-compared" [R45] "a change of any column fails the validation of a row";

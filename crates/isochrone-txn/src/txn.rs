@@ -8,7 +8,7 @@
 //!
 //! | level | snapshot | `seen` of a write | V at COMMIT |
 //! |---|---|---|---|
-//! | READ COMMITTED | each statement | the newest read of the row, or the one under its lock | locked rows, pins |
+//! | READ COMMITTED | each statement, or [`sharing`] | the newest read of the row, or the one under its lock | locked rows, pins |
 //! | REPEATABLE READ | one | the snapshot, where the row was read | locked rows, pins |
 //! | SERIALIZABLE | one | the same | everything read, by column where the reader says so (R45); pins |
 //!
@@ -62,6 +62,7 @@ mod postponed;
 mod pushdown;
 mod reading;
 mod requests;
+mod sharing;
 mod snapshot;
 mod temporary_rows;
 mod writes;
@@ -97,6 +98,7 @@ struct Txn {
     writes: Writes,
     locks: Locks,
     postponed: postponed::Postponed,
+    sharing: sharing::Sharing,
     /// What COMMIT will apply to temporary tables.
     temporary_changes: Vec<crate::spill::table::Change>,
     index_checks: IndexChecks,
@@ -129,6 +131,7 @@ impl Coordinator {
             writes: Writes::default(),
             locks: Locks::default(),
             postponed: Default::default(),
+            sharing: Default::default(),
             temporary_changes: Vec::new(),
             index_checks: IndexChecks::new(snapshot.ts()),
             failure: Failure::permanent(error),
@@ -179,6 +182,9 @@ impl Txn {
         self.failure.check()?;
         if !self.snapshot.is_settled() {
             self.snapshot.settle(&self.cx).await;
+        }
+        if self.sharing.is_due(&self.cx) {
+            Box::pin(self.renew_sharing()).await.map_err(|e| self.fail(e))?;
         }
         if self.writes.spilled.merge_is_due()
             && let Some(space) = self.cx.coordinator.config.temp.clone()
@@ -236,6 +242,7 @@ impl Txn {
         let now = self.writes.memory_bytes()
             + self.reads.memory_bytes()
             + self.locks.memory_bytes()
+            + self.sharing.memory_bytes()
             + self.index_checks.memory_bytes();
         let held = self.memory.held();
         if now <= held {
@@ -269,6 +276,7 @@ impl Txn {
         if to <= self.snapshot.ts() {
             return Ok(());
         }
+        self.leave_shared_snapshot().await?;
         self.cx.coordinator.metrics.moved_up.increment(1);
         self.cx.coordinator.clock.update(to);
         let from = if self.cx.above_read_committed() { Timestamp::MIN } else { self.snapshot.statement_ts() };

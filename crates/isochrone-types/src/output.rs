@@ -41,6 +41,10 @@ pub trait RowSink: Send {
     }
     /// Resolves when more rows may come. Called between batches.
     fn ready<'a>(&'a mut self) -> BoxFuture<'a, Result<(), Error>>;
+    /// Might [`RowSink::ready`] send rows to the client now?
+    fn is_about_to_send(&self) -> bool {
+        true
+    }
     /// Could rows given to this sink have reached the client already? While not, the session may retry a statement
     /// after calling [`RowSink::reset`].
     fn sent(&self) -> bool;

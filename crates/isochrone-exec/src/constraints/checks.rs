@@ -86,7 +86,7 @@ impl<'a> Checker<'a> {
     /// FK4 for a partition of the parent. Fails with 40001 if its rows have got other keys since planning.
     async fn lock_partition(&mut self, known: &TableDescriptor) -> Result<(), Error> {
         let Some(locks) = &mut self.locks else { return Ok(()) };
-        match locks.lock_partition(known, Mode::RowShare, self.activity).await? {
+        match locks.lock_partition(known, Mode::RowShare, self.txn, self.activity).await? {
             Some(now)
                 if now.table_id != known.table_id
                     || known

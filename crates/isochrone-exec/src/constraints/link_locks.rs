@@ -34,12 +34,15 @@ impl LinkLocks<'_> {
         LinkLocks { locks: self.locks, ..*self }
     }
 
-    async fn acquire(&mut self, oid: u32, mode: Mode, activity: &Activity) -> Result<(), Error> {
+    async fn acquire(&mut self, oid: u32, mode: Mode, txn: &mut dyn KvTxn, activity: &Activity) -> Result<(), Error> {
         let relation = Relation { database: self.database, oid };
         let is_held = match mode {
             Mode::RowShare => self.locks.holds_at_least(relation, mode),
             _ => self.locks.holds_in(relation, mode),
         };
+        if !is_held {
+            txn.take_postponed_locks().await.map_err(kv_error)?; // NE6
+        }
         if !is_held && !self.locks.try_acquire(self.db, relation, mode) {
             let _wait = activity.waits_for(Wait::Table);
             Box::pin(self.locks.acquire(self.db, relation, mode, self.wait_max)).await?;
@@ -69,9 +72,10 @@ impl LinkLocks<'_> {
         &mut self,
         known: &TableDescriptor,
         mode: Mode,
+        txn: &mut dyn KvTxn,
         activity: &Activity,
     ) -> Result<Option<Arc<TableDescriptor>>, Error> {
-        self.acquire(known.oid, mode, activity).await?;
+        self.acquire(known.oid, mode, txn, activity).await?;
         self.db.settle().await?;
         let catalog = self.committed();
         let committed = catalog.table_by_oid(known.oid).map(|entry| &entry.table);
@@ -95,7 +99,7 @@ impl LinkLocks<'_> {
         activity: &Activity,
     ) -> Result<Arc<Link>, Error> {
         for oid in [link.parent.oid, link.child.oid] {
-            self.acquire(oid, Mode::RowShare, activity).await?;
+            self.acquire(oid, Mode::RowShare, txn, activity).await?;
         }
         self.db.settle().await?;
         let catalog = self.committed();

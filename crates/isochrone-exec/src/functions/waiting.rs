@@ -17,6 +17,9 @@ const SLEEP_US_MAX: i128 = 365 * 86_400 * 1_000_000;
 
 pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -> Result<Datum, Error> {
     let no_session = || Error::unsupported(format!("{} in this place", call.name()));
+    if reaches_outside(call) {
+        x.txn.before_effect().await?;
+    }
     match call {
         WaitingCall::InOrder => return Ok(args.into_iter().next().unwrap_or_default()),
         WaitingCall::UserName { of_session } => {
@@ -67,6 +70,20 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         db.timer().sleep(Duration::from_micros(micros.min(SLEEP_US_MAX) as u64)).await;
     }
     Ok(Datum::text(""))
+}
+
+/// May it wait for others, see their present, or have an effect that a rollback does not undo (NE6)?
+fn reaches_outside(call: WaitingCall) -> bool {
+    !matches!(
+        call,
+        WaitingCall::InOrder
+            | WaitingCall::UserName { .. }
+            | WaitingCall::TriggerDepth
+            | WaitingCall::Crosstab
+            | WaitingCall::LexemeStatistics
+            | WaitingCall::RewriteByRules
+            | WaitingCall::Sequence("nextval" | "currval")
+    )
 }
 
 /// The sequence of a call, if no argument is NULL. The role must be allowed to call this function on it.

@@ -594,6 +594,7 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             let (Some(v), Some(called)) = (value.as_i64(), called.as_bool()) else {
                 return Ok(Datum::Null);
             };
+            x.txn.before_effect().await?;
             x.sequences.set(*sequence, v, called).await?;
             Ok(Datum::Int8(v))
         }

@@ -35,6 +35,10 @@ impl RowSink for Rows {
     fn ready<'a>(&'a mut self) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(std::future::ready(Ok(())))
     }
+    fn is_about_to_send(&self) -> bool {
+        false
+    }
+
     fn sent(&self) -> bool {
         false
     }

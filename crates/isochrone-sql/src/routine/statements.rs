@@ -205,6 +205,10 @@ impl RowSink for Answer {
         Box::pin(async { Ok(()) })
     }
 
+    fn is_about_to_send(&self) -> bool {
+        false
+    }
+
     fn sent(&self) -> bool {
         false
     }

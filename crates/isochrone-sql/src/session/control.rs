@@ -231,7 +231,7 @@ impl Session {
                 level => level == Isolation::RepeatableRead,
             }
             && matches!(e.conflict, Some(kv::Conflict::Updated(_) | kv::Conflict::Deleted(_)));
-        first
+        (first || self.nesting.deferring.goes_back())
             && !is_reported
             && !sent
             && !self.nesting.committed
@@ -245,9 +245,12 @@ impl Session {
 
     /// Throws the attempt away and waits a little.
     pub(crate) async fn before_retry(&mut self, attempt: u32) {
-        self.notifications.rollback();
         self.ctx.sequences.begin_attempt(true);
         self.reporter.note_retry();
+        if self.go_back_to_statement() {
+            return;
+        }
+        self.notifications.rollback();
         self.ctx.claims.undo_statement().await;
         self.txn.discard();
         let most = BACKOFF_MIN.saturating_mul(1 << attempt.min(16)).min(BACKOFF_MAX).as_micros() as u64;

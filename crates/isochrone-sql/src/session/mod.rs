@@ -20,7 +20,7 @@
 //!        lease that is unbroken from before those plans to the transaction's commit timestamp
 //!        ([`isochrone_gateway::gateways`]).
 //!   SE2  A statement is run again by the session only while nothing of it can have reached the client, and nothing
-//!        ran before it in its transaction.
+//!        ran before it in its transaction. Only one whose postponed locks have failed may be a later one (NE6).
 //!   SE3  An error after BEGIN leaves the session in [`TxnStatus::Failed`] until ROLLBACK or ROLLBACK TO.
 //!
 //! Failure: every error is an SQL error with its SQLSTATE ([`isochrone_types::store_error`] for those of the store); dropping a session, or a

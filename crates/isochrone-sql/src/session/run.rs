@@ -170,12 +170,12 @@ impl Session {
             let mut attempt = 0;
             loop {
                 let locked = if attempt > 0 { Box::pin(self.lock_rows_first(portal)).await } else { Ok(()) };
-                self.nesting.may_postpone_locks = attempt == 0;
+                self.begin_deferral(prepared, attempt, fresh, first);
                 let result = match locked {
                     Ok(()) => self.run_query(portal, rows_max, sink).await,
                     Err(e) => Err(e),
                 };
-                let result = match self.take_postponed_locks(result).await {
+                let result = match self.end_deferral(result).await {
                     Ok(outcome)
                         if (last || self.txn.ends_with_its_statement())
                             && self.txn.is_implicit()
@@ -201,9 +201,9 @@ impl Session {
         let alone = last && self.txn.is_implicit();
         let mut attempt = 0;
         loop {
-            self.nesting.may_postpone_locks = attempt == 0;
+            self.begin_deferral(prepared, attempt, true, first);
             let result = self.run_utility(portal, prepared, statement, rows_max, last, sink).await;
-            let result = self.take_postponed_locks(result).await;
+            let result = self.end_deferral(result).await;
             let ends_here = (last || self.txn.ends_with_its_statement())
                 && self.txn.is_implicit()
                 && !matches!(result, Ok(Outcome::CopyIn { .. }));

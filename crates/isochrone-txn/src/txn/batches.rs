@@ -55,6 +55,8 @@ pub(super) struct Batches {
     backoffs: BTreeMap<Index, Backoff>,
     /// The reads of each index that went to another node, at this snapshot.
     remote_misses: (Timestamp, Vec<(Index, usize)>),
+    /// That snapshot is a shared one, and reads at others get no such windows.
+    is_shared: bool,
 }
 
 /// Reads to leave out before the next window, and how many it was the last time.
@@ -108,6 +110,13 @@ impl Batches {
         }
         let rows = (!options.reverse).then(|| self.plan_window(cx, &range.start))??.max(LOOKUP_ROWS_MAX);
         self.read_window(cx, who, &range.start, rows).await?.scan(range, options)
+    }
+
+    /// Statements share this snapshot, or none any more. It inherits the misses of the one before, so that a loop need
+    /// not earn its windows again.
+    pub fn keep_windows_for(&mut self, shared: Option<Timestamp>) {
+        self.is_shared = shared.is_some();
+        self.remote_misses.0 = shared.unwrap_or(self.remote_misses.0);
     }
 
     /// If this is one entry or range of an index whose rows follow, leaves it to its own read, which may be the
@@ -193,6 +202,9 @@ impl Batches {
             return false;
         };
         let (ts, all) = &mut self.remote_misses;
+        if self.is_shared && *ts != who.ts {
+            return false;
+        }
         if std::mem::replace(ts, who.ts) != who.ts {
             all.clear();
         }

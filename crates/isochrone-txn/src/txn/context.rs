@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_base::row::ColumnSet;
 use isochrone_base::{Timestamp, TxnId, bank, version};
-use isochrone_kv::{Error, Isolation, TxnOptions};
+use isochrone_kv::{Error, Isolation, StatementSnapshot, TxnOptions};
 use isochrone_shard::api::{self, BoxFuture, ReadAs, ReadSpan};
 
 use crate::coordinator::{Coordinator, not_committed};
@@ -67,6 +67,14 @@ impl Context {
             None => (now, self.coordinator.uncertain_to(now)),
         };
         (ts, uncertain_to.plus_micros(behind_us))
+    }
+
+    /// A snapshot of the present without a window (OB1), if all nodes answer.
+    pub async fn observed_present(&self) -> Option<StatementSnapshot> {
+        let (now, observation) = (self.present().0, self.coordinator.client.observe().await);
+        let read_ts = observation.snapshot.max(now);
+        let snapshot = StatementSnapshot { read_ts, uncertain_to: read_ts, observed: observation.at };
+        observation.is_complete.then_some(snapshot)
     }
 
     /// Runs one read above all that was committed before, and gives the timestamp that it ran at.

@@ -74,10 +74,10 @@ impl Txn {
     pub(super) async fn get_locked(&mut self, request: Request<'_>) -> Result<Found, Error> {
         let Request { key, mode, .. } = request;
         if let Some(mut own) = self.writes.get(key)? {
-            if self.locks.may_need(key, mode)
-                && (request.wait_max.is_zero() || !self.lock_announced(request).await)
-            {
-                self.lock_unread(request, true).await?;
+            match (self.locks.may_need(key, mode), request.wait_max.is_zero()) {
+                (false, _) => {}
+                (true, true) => self.lock_unread(request, false).await?,
+                (true, false) => self.lock(key, mode, true).await?,
             }
             return self.complete(key, own.as_mut()).await.map(|()| own.into());
         }
@@ -102,13 +102,16 @@ impl Txn {
     }
 
     async fn read_locked(&mut self, request: Request<'_>) -> Result<Row, Error> {
-        let (who, mut is_newer) = (self.reader(), false);
-        let granted = if !request.wait_max.is_zero() && self.lock_announced(request).await {
+        if self.may_assume(request.key, request.mode) && !request.wait_max.is_zero() {
+            return Box::pin(self.read_assumed(request)).await;
+        }
+        let mut is_newer = false;
+        let granted = if !request.wait_max.is_zero() && self.lock_announced(request).await? {
             Granted::Unchanged
         } else if let Some(seen) = self.read_before_lock(request).await {
             self.postpone(request).await.map(|()| Granted::Row(seen))?
         } else if self.cx.options.isolation == Isolation::RepeatableRead {
-            match self.request_lock(who, Request { wait_max: Duration::ZERO, ..request }).await {
+            match self.request_lock(self.reader(), Request { wait_max: Duration::ZERO, ..request }).await {
                 // A row that has changed already is a conflict, and its holder is not waited for.
                 Err(Error::LockTimeout(_)) => {
                     is_newer = Box::pin(self.read_changed(request, None, false)).await?.is_newer;
@@ -117,7 +120,7 @@ impl Txn {
                 granted => granted?,
             }
         } else {
-            self.request_lock(who, request).await?
+            self.request_lock(self.reader(), request).await?
         };
         let seen = match (granted, self.cx.options.isolation) {
             (Granted::Row(seen), _) => seen,
@@ -137,6 +140,14 @@ impl Txn {
             (Granted::Already, _) => return Box::pin(self.read_changed(request, None, false)).await,
         };
         Ok(Row { is_newer, ..self.row_of_snapshot(seen) })
+    }
+
+    /// LA6: a row whose lock is assumed. A calling statement has an older snapshot than the shared one.
+    async fn read_assumed(&mut self, request: Request<'_>) -> Result<Row, Error> {
+        match self.assume_and_read(request).await? {
+            (seen, at) if at == self.snapshot.ts() => Ok(self.row_of_snapshot(seen)),
+            newest => self.read_changed(request, Some(newest), false).await,
+        }
     }
 
     /// Below SERIALIZABLE: a locked row that may have changed since the snapshot.
@@ -171,6 +182,7 @@ impl Txn {
 
     /// The newest version, at a timestamp of its own.
     async fn read_newest(&mut self, key: &[u8]) -> Result<Row, Error> {
+        self.leave_shared_snapshot().await?;
         let (client, columns) = (&self.cx.coordinator.client, self.columns);
         let read = self.cx.at_present(|who| client.get(ReadAs { columns, ..who }, key)).await?;
         Ok(self.row_of_present(read))
@@ -178,7 +190,7 @@ impl Txn {
 
     /// Locks a key and reads its newest version, whatever the snapshot is.
     async fn lock_newest(&mut self, request: Request<'_>) -> Result<Row, Error> {
-        if self.lock_announced(request).await {
+        if self.lock_announced(request).await? {
             return self.read_at_snapshot(request.key).await.map(|seen| self.row_of_snapshot(seen));
         }
         let (ts, uncertain_to) = self.cx.present();
@@ -251,10 +263,13 @@ impl Txn {
         }
         // A span would keep all other inserts out of the index.
         let takes_no_lock = self.locks.would_escalate(&self.cx, key) || bank::has("claim-takes-no-lock");
-        // A row of the snapshot may have been deleted since.
-        let row = match takes_no_lock && self.read_at_snapshot(key).await?.is_none() {
-            true => self.row_of_snapshot(None),
-            false => self.lock_if_absent(key, mode).await?,
+        let row = if self.may_assume(key, mode) {
+            let mode = if takes_no_lock && !mode.is_implied_by(held) { LockMode::Probe } else { mode };
+            Box::pin(self.read_assumed(self.lock_request(key, mode, Some(LockIf::Absent)))).await?
+        } else if takes_no_lock && self.is_absent_at_snapshot(key).await? {
+            self.row_of_snapshot(None)
+        } else {
+            self.lock_if_absent(key, mode).await?
         };
         self.snapshot.before_answer(&self.cx, row.newest()).await?;
         let Some(Seen { value, ts }) = row.seen else {
@@ -279,10 +294,19 @@ impl Txn {
         Ok(Claim::Taken { value, after_snapshot: ts > self.snapshot.ts() })
     }
 
+    /// For a claim without a lock. A row of the snapshot, in contrast, may have been deleted since.
+    async fn is_absent_at_snapshot(&mut self, key: &[u8]) -> Result<bool, Error> {
+        self.leave_shared_snapshot().await?;
+        Ok(self.read_at_snapshot(key).await?.is_none())
+    }
+
     /// Locks a row without reading it.
     pub(super) async fn lock(&mut self, key: &[u8], mode: LockMode, may_postpone: bool) -> Result<(), Error> {
         let request = self.lock_request(key, mode, None);
-        if self.lock_announced(request).await {
+        if self.may_assume(key, mode) && may_postpone && !request.wait_max.is_zero() {
+            self.assume(key, mode);
+            Ok(())
+        } else if self.lock_announced(request).await? {
             Ok(())
         } else {
             self.lock_unread(request, may_postpone).await
@@ -302,11 +326,18 @@ impl Txn {
     }
 
     /// True: a batch has locked the row, and the snapshot shows its newest version.
-    fn lock_announced<'a>(&'a mut self, request: Request<'a>) -> impl Future<Output = bool> {
-        self.locks.lock_announced(&self.cx, self.snapshot.ts(), request.key, request.mode)
+    async fn lock_announced(&mut self, Request { key, mode, .. }: Request<'_>) -> Result<bool, Error> {
+        if self.sharing.is_open() && self.locks.needs_batch(key) {
+            Box::pin(self.end_sharing()).await?;
+        }
+        Ok(self.locks.lock_announced(&self.cx, self.snapshot.ts(), key, mode).await)
     }
 
     async fn request_lock(&mut self, who: ReadAs, request: Request<'_>) -> Result<Granted, Error> {
+        if self.sharing.is_open() && !request.mode.is_implied_by(self.locks.granted(request.key)) {
+            Box::pin(self.end_sharing()).await?;
+        }
+        self.sharing.note_request(&self.cx, request.key);
         self.postponed.count_request();
         let granted = self.locks.request(&self.cx, who, request).await;
         if matches!(granted, Err(Error::TooLarge(_) | Error::LockTimeout(_))) {

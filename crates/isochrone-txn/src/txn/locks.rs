@@ -186,7 +186,7 @@ impl Locks {
             .then(|| others.chain([key.to_vec()]).collect())
     }
 
-    /// Counts a lock as granted without a request (LA4). False: it is held already.
+    /// Counts a lock as granted without a request (LA4, LA6). False: it is held already.
     pub fn assume(&mut self, key: &[u8], mode: LockMode) -> bool {
         let held = self.granted(key);
         let is_new = !mode.is_implied_by(held);
@@ -195,6 +195,47 @@ impl Locks {
             self.undo.push(|| Undo::Lock(key.to_vec(), held));
         }
         is_new
+    }
+
+    /// LA6 is not for a key that a batch has locked, or that a span would hold. Nor could a rollback take an assumed
+    /// lock back beside a span (X9).
+    pub fn may_assume(&self, cx: &Context, key: &[u8]) -> bool {
+        self.escalated.is_none()
+            && !self.is_full()
+            && self.locked_ahead(key).is_none()
+            && !(self.are_many(cx) && self.is_announced(key))
+    }
+
+    /// Would [`Locks::lock_announced`] have to ask for it?
+    pub fn needs_batch(&self, key: &[u8]) -> bool {
+        self.is_announced(key) && self.locked_ahead(key).is_none()
+    }
+
+    /// The turn of this key has come, and it needs no batch.
+    pub fn pass_announced(&mut self, key: &[u8]) {
+        let Announced { keys, locked, .. } = &mut self.announced;
+        if let Some(at) = keys.iter().position(|(k, _)| k == key).filter(|_| locked.is_empty()) {
+            keys.drain(..=at);
+        }
+    }
+
+    /// X3, for an assumed lock that may have been given back since.
+    pub fn note_request(&mut self, key: &[u8], mode: LockMode) {
+        if mode != LockMode::Probe {
+            self.keys.get_or_insert_with(key, || None);
+        }
+    }
+
+    /// Gives back those of these locks that were requested only to see whether others hold them.
+    pub fn give_back_unwanted(&mut self, cx: &Context, requested: &[(LockMode, Key)]) {
+        for (mode, key) in requested.iter().filter(|(mode, _)| *mode != LockMode::Probe) {
+            match self.granted(key) {
+                held if mode.is_implied_by(held) => {}
+                None => self.returned.push(key.clone()),
+                held => self.give_back(cx, key, held),
+            }
+        }
+        self.unlock_returned(cx);
     }
 
     /// Is the key held, or may a span hold it?

@@ -3,6 +3,7 @@
 //! A trigger or a loop learns its keys one by one, and each lock at another node would cost it a round trip. Above READ
 //! COMMITTED, the lock's answer hardly bears on the result: the row is that of the snapshot, or else the transaction
 //! fails. So once many locks were granted without a wait, a row that has been read ahead is used at once.
+//! READ COMMITTED needs more: see [`super::sharing`].
 //!
 //! Invariant
 //!   LA4  A postponed lock counts as granted and lost (T13): its row is read at the snapshot, and COMMIT validates it
@@ -10,15 +11,16 @@
 
 use std::time::Duration;
 
-use isochrone_base::{Key, KeyRange, bank, version};
+use isochrone_base::{Key, KeyRange, Timestamp, bank, version};
 use isochrone_kv::Error;
 use isochrone_shard::api::{LockMode, ReadSpan, Seen};
 
 use super::Txn;
+use super::context::Context;
 use super::locks::Request;
 use crate::coordinator::not_committed;
 
-/// Locks that wait to be requested.
+/// Locks that wait to be requested, and those of one request.
 const KEYS_MAX: usize = 1_024;
 
 #[derive(Default)]
@@ -85,32 +87,47 @@ impl Txn {
         }
         keys.sort_unstable_by(|a, b| (self.locks.granted(a), a).cmp(&(self.locks.granted(b), b)));
         keys.dedup();
-        let (coordinator, id, ts) = (&self.cx.coordinator, self.cx.id, self.snapshot.ts());
-        let mut changed = Vec::new();
-        for mut rest in keys.chunk_by(|a, b| self.locks.granted(a) == self.locks.granted(b)) {
-            while let Some((first, mode)) = rest.first().and_then(|key| Some((key, self.locks.granted(key)?)))
-            {
-                let shard = coordinator.client.route_key(first);
-                let some = &rest[..rest.iter().take_while(|key| shard.contains(key)).count().max(1)];
-                let mut granted =
-                    coordinator.client.lock_many(id, some, mode, ts, false).await.unwrap_or_default();
-                if granted.is_empty() {
-                    let lock = |wait: Duration| coordinator.client.lock(id, first, mode, ts, wait);
-                    let locked = coordinator.lock_attempts(self.cx.options.lock_wait_max, lock).await;
-                    granted.push(locked.map_err(not_committed)?);
-                }
-                let waited = rest
-                    .iter()
-                    .zip(&granted)
-                    .filter(|(_, locked)| locked.waited && mode > LockMode::KeyShare);
-                changed.extend(waited.map(|(key, _)| ReadSpan { range: KeyRange::point(key), seen: ts }));
-                rest = &rest[granted.len().min(rest.len())..];
+        let (ts, mut changed, mut rest) = (self.snapshot.ts(), Vec::new(), &keys[..]);
+        while let Some(first) = rest.first() {
+            let mode = self.locks.granted(first);
+            let (some, later) = rest.split_at(rest.partition_point(|key| self.locks.granted(key) == mode));
+            if let Some(mode) = mode {
+                let waited = self.cx.lock_all(some, mode, ts, self.cx.options.lock_wait_max).await?;
+                changed.extend(waited.into_iter().filter(|_| mode > LockMode::KeyShare));
             }
+            rest = later;
         }
         keys.clear();
         let Some(first) = changed.first() else { return Ok(()) };
         // COMMIT would fail too, only later.
-        self.locks.contended = Some(first.range.start.clone());
-        coordinator.validate(id, changed, self.cx.present().0).await.map_err(not_committed)
+        self.locks.contended = Some(first.clone());
+        let spans = Vec::from_iter(changed.iter().map(|key| ReadSpan { range: KeyRange::point(key), seen: ts }));
+        self.cx.coordinator.validate(self.cx.id, spans, self.cx.present().0).await.map_err(not_committed)
+    }
+}
+
+impl Context {
+    /// Locks ascending keys in batches. Gives those that were waited for, or have changed above `ts`.
+    pub(super) async fn lock_all(
+        &self,
+        mut keys: &[Key],
+        mode: LockMode,
+        ts: Timestamp,
+        wait_max: Duration,
+    ) -> Result<Vec<Key>, Error> {
+        let (client, mut changed) = (&self.coordinator.client, Vec::new());
+        while let Some(first) = keys.first() {
+            let shard = client.route_key(first);
+            let count = keys.iter().take(KEYS_MAX).take_while(|key| shard.contains(key)).count().max(1);
+            let mut granted = client.lock_many(self.id, &keys[..count], mode, ts, false).await.unwrap_or_default();
+            if granted.is_empty() {
+                let lock = |wait: Duration| client.lock(self.id, first, mode, ts, wait);
+                granted.push(self.coordinator.lock_attempts(wait_max, lock).await.map_err(not_committed)?);
+            }
+            let waited = keys.iter().zip(&granted).filter(|(_, locked)| locked.waited);
+            changed.extend(waited.map(|(key, _)| key.clone()));
+            keys = &keys[granted.len().min(keys.len())..];
+        }
+        Ok(changed)
     }
 }

@@ -52,6 +52,7 @@ impl Txn {
 
     /// The committed row at the snapshot, which may have to move for it.
     pub(super) async fn read_at_snapshot(&mut self, key: &[u8]) -> Result<Option<Seen>, Error> {
+        self.sharing.note_read(&self.cx, (key, self.snapshot.ts()), 0, || KeyRange::point(key));
         if let Some(seen) = self.read_ahead(key).await {
             return Ok(seen);
         }
@@ -93,6 +94,8 @@ impl Txn {
                 self.reads.begin(range.clone()); // X1
             }
             let mut page = self.scan_page(&range, ScanOptions { rows_max, ..options }).await?;
+            let read = || covered(&range, page.rest.as_ref(), options.reverse);
+            self.sharing.note_read(&self.cx, (&range.start[..], self.snapshot.ts()), page.rows.len(), read);
             self.check_entries(&range, &mut page.rows, page.newest).await?;
             self.snapshot.before_answer(&self.cx, page.newest).await?;
             if let Some((last, _)) = page.rows.last().filter(|_| tracked) {
@@ -178,6 +181,7 @@ impl Txn {
         ranges: &[KeyRange],
         options: ScanOptions,
     ) -> Result<(Vec<Page>, Timestamp), Error> {
+        self.leave_shared_snapshot().await?;
         if let [range] = ranges {
             return self.scan_present(range, options).await.map(|(page, since)| (vec![page], since));
         }

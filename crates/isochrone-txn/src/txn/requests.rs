@@ -8,7 +8,7 @@ use isochrone_base::keyspace::temporary_table_of;
 use isochrone_base::row::{self, ColumnSet};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, version};
 use isochrone_kv::{
-    BatchRead, Claim, Columns, Error, Found, Isolation, KvTxn, Lock, Offer, Page, Read, Savepoint,
+    BatchRead, Claim, Columns, Deferral, Error, Found, Isolation, KvTxn, Lock, Offer, Page, Read, Savepoint,
     ScanOptions, Snapshot, StatementSnapshot, Validate, Write,
 };
 use isochrone_shard::api::{BoxFuture, LockIf, LockMode};
@@ -114,7 +114,10 @@ impl KvTxn for Txn {
     fn begin_statement(&mut self) {
         self.fold_abandoned();
         if !self.cx.above_read_committed() && self.cx.options.snapshot == Snapshot::Now {
-            self.take_snapshot();
+            match self.sharing.for_statement(&self.cx) {
+                Some(shared) => self.snapshot.resume(shared),
+                None => self.take_snapshot(),
+            }
         }
     }
 
@@ -135,13 +138,14 @@ impl KvTxn for Txn {
 
     fn resume_statement(&mut self, snapshot: StatementSnapshot) {
         if !self.cx.above_read_committed() {
-            self.snapshot.resume(snapshot);
+            self.snapshot.resume(self.sharing.follow(snapshot));
         }
     }
 
     fn refresh(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.start().await?;
+            self.leave_shared_snapshot().await.map_err(|e| self.fail(e))?;
             self.begin_statement();
             if self.cx.above_read_committed() {
                 if self.cx.options.read_only {
@@ -239,11 +243,15 @@ impl KvTxn for Txn {
             return done();
         }
         if let Some(mode) = mode_of(&self.cx, batch.lock) {
+            let read = self.read_in_place_of_locks(&batch.keys);
             let own = batch.locks.iter().map(|lock| mode_of(&self.cx, *lock).unwrap_or(mode));
             self.locks.announce(
                 &self.cx,
                 batch.keys.into_owned().into_iter().zip(own.chain(std::iter::repeat(mode))),
             );
+            if let Some((who, rows)) = read {
+                return Box::pin(self.batches.read_list(&self.cx, who, rows));
+            }
         } else if !self.batches.defers(&batch) && self.failure.check().is_ok() && self.snapshot.is_settled() {
             let who = self.at_snapshot();
             return Box::pin(self.batches.read_list(&self.cx, who, batch));
@@ -265,6 +273,7 @@ impl KvTxn for Txn {
             if table_of_range(range).is_some() {
                 return Ok(Vec::new());
             }
+            self.leave_shared_snapshot().await.map_err(|e| self.fail(e))?;
             self.cx.deletions_after(range, after).await.map_err(|e| self.fail(e))
         })
     }
@@ -314,12 +323,19 @@ impl KvTxn for Txn {
             if temporary_table_of(key).is_some() {
                 return Ok(Vec::new());
             }
+            self.leave_shared_snapshot().await.map_err(|e| self.fail(e))?;
             self.locks.lock_and_list(&self.cx, key, range).await.map_err(|e| self.fail(e))
         })
     }
 
-    fn postpone_locks(&mut self, may: bool) {
-        self.postponed.allow(may);
+    fn allow_deferral(&mut self, deferral: Deferral) {
+        match self.cx.above_read_committed() {
+            true => self.postponed.allow(deferral == Deferral::Locks),
+            false => self.sharing.allow(&self.cx, deferral),
+        }
+        if deferral == Deferral::Nothing {
+            self.batches.keep_windows_for(None);
+        }
     }
 
     fn postpones_lock(&self, key: &[u8]) -> bool {
@@ -327,7 +343,13 @@ impl KvTxn for Txn {
     }
 
     fn take_postponed_locks(&mut self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move { self.request_postponed().await.map_err(|e| self.fail(e)) })
+        if self.postponed.is_empty() && self.sharing.is_idle() {
+            return Box::pin(std::future::poll_fn(|_| Poll::Ready(Ok(()))));
+        }
+        Box::pin(async move {
+            self.end_sharing().await.map_err(|e| self.fail(e))?;
+            self.request_postponed().await.map_err(|e| self.fail(e))
+        })
     }
 
     fn holds_lock(&self, key: &[u8]) -> bool {

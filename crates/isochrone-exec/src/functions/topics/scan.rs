@@ -72,6 +72,7 @@ impl TopicScan {
     ) -> Result<Option<Batch>, Error> {
         let (Some(topic), Some(names)) = (&self.topic, x.catalog.names()) else { return Ok(None) };
         if self.ts.is_none() {
+            x.txn.before_effect().await?;
             x.txn.observe().await;
         }
         let (ts, mut batch) = (*self.ts.get_or_insert(x.txn.read_ts()), Batch::empty(columns.len()));

@@ -112,9 +112,9 @@ impl<'p> Writer<'p> {
             return Ok(member.clone());
         }
         let mut member = self.members.get(oid, x.catalog, x.eval.settings)?;
-        if let (_, Some(mut locks)) = x.txn.with_locks() {
+        if let (txn, Some(mut locks)) = x.txn.with_locks() {
             let (planned, mode) = (member.writer.table.clone(), Mode::RowExclusive);
-            if let Some(newer) = Box::pin(locks.lock_partition(&planned, mode, x.activity)).await? {
+            if let Some(newer) = Box::pin(locks.lock_partition(&planned, mode, txn, x.activity)).await? {
                 member =
                     self.members.replan(&member, (&newer, locks.committed()), x.catalog, x.eval.settings)?;
             }

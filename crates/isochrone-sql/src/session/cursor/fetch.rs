@@ -237,6 +237,10 @@ impl RowSink for Filling<'_> {
         }
     }
 
+    fn is_about_to_send(&self) -> bool {
+        self.sink.as_ref().is_some_and(|sink| sink.is_about_to_send())
+    }
+
     fn sent(&self) -> bool {
         self.sink.as_ref().is_some_and(|sink| sink.sent())
     }

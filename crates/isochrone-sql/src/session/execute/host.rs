@@ -61,6 +61,10 @@ impl HostSession for Session {
         Box::pin(revert::begin(self, tables))
     }
 
+    fn before_effect(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.before_lasting_effect())
+    }
+
     fn defer(&mut self, firing: Firing) -> Result<(), Error> {
         let ddl = &mut self.txn.active_mut().expect("no transaction ends while a plan runs").ddl;
         ddl.triggers.push(

@@ -77,6 +77,7 @@ pub(crate) async fn lock_relations(
     let members = Vec::from_iter(members);
     for &(oid, mode) in planned.locks.iter().chain(&linked).chain(&members) {
         if !session.txn.try_lock(oid, mode) {
+            Box::pin(session.catch_up()).await?;
             if planned.as_of.is_none() {
                 Box::pin(take_snapshot_early(session)).await;
             }
@@ -89,6 +90,10 @@ pub(crate) async fn lock_relations(
     if let Some(parents) = behind_gates {
         let wait_max = session.ctx.table_lock_wait(&session.settings);
         Box::pin(session.txn.pass_gates(parents, wait_max)).await?;
+    }
+    // The inner statement must see what the last holder of a stronger lock has committed.
+    if session.nesting.is_nested() && session.txn.locks().mark() > before {
+        Box::pin(session.catch_up()).await?;
     }
     if !reads_older_tables(session, planned) {
         return Ok(behind_gates.is_some() || session.txn.locks().mark() > before);

@@ -1,5 +1,6 @@
 //! Runs plans under their table locks, inside the session's transaction.
 
+pub(crate) mod deferral;
 mod host;
 pub(crate) mod inner;
 pub(crate) mod lock_table;
@@ -25,6 +26,7 @@ use isochrone_plan::{Plan, PlanKind};
 use isochrone_syntax::ast;
 use isochrone_syntax::stack::Tree;
 use isochrone_types::output::RowSink;
+use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use self::rows::Nothing;
@@ -188,6 +190,11 @@ impl Session {
             txn.kv.resume_statement(stable.snapshot); // NE4
         } else {
             txn.kv.begin_statement();
+            // A shared snapshot may be older than the last change of a table (LA5).
+            if nested && planned.valid_from > txn.kv.read_ts() && txn.isolation == Isolation::ReadCommitted {
+                txn.kv.take_postponed_locks().await.map_err(kv_error)?;
+                txn.kv.begin_statement();
+            }
             if txn.kv.uncertain_to() > txn.kv.read_ts() && needs_observation(planned, txn.isolation, is_alone)
             {
                 match keeps_writes && txn.isolation == Isolation::Serializable && writes_one_key(planned) {
@@ -405,7 +412,8 @@ impl Session {
         rows_max: usize,
         sink: &mut dyn RowSink,
     ) -> Result<Outcome, Error> {
-        if running.planned.calls && self.txn.active().is_some_and(|t| t.owner == running.owner) {
+        let is_lent = running.planned.calls || self.nesting.is_nested();
+        if is_lent && self.txn.active().is_some_and(|t| t.owner == running.owner) {
             let outcome = self.run_lent(&mut running.cursor, sink, rows_max as u64).await?;
             return Ok(if outcome.complete {
                 Outcome::Complete(running.planned.command_tag(outcome.rows))

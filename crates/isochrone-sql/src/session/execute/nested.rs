@@ -15,18 +15,17 @@ use isochrone_catalog::settings::{self, Definer};
 use isochrone_catalog::variables::Variables;
 use isochrone_exec::host::Running;
 use isochrone_exec::{Cursor, Host, HostSession, RunOutcome};
-use isochrone_kv::BoxFuture;
+use isochrone_kv::{BoxFuture, Deferral};
 use isochrone_pgwire::face::Outcome;
 use isochrone_plan::expr::Expr;
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval};
-use isochrone_sched::Wait;
 use isochrone_syntax::ast::{self, SettingStatement, Utility};
 use isochrone_syntax::script;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::output::RowSink;
-use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
+use super::deferral::{Bearing, Deferring};
 use super::lock_table::lock_relations;
 use super::snapshots::{Outer, Snapshots, StatementView};
 use crate::routine::{Answer, CallStack, DEEP_PLANS_MAX, DEPTH_MAX, Programs, invoke, too_deep};
@@ -52,8 +51,7 @@ pub(crate) struct Nesting {
     pub cursor: bool,
     depth: usize,
     pub(crate) has_called: bool,
-    /// This is the first attempt at the statement, so its routines may postpone their locks.
-    pub(crate) may_postpone_locks: bool,
+    pub(crate) deferring: Deferring,
     /// NE3.
     pub(crate) committed: bool,
     /// How many of the blocks and routines around forbid COMMIT.
@@ -122,7 +120,7 @@ impl Session {
             return Err(too_deep());
         }
         self.settings.eval().interrupt.check()?;
-        self.allow_postponed_locks();
+        self.allow_deferral();
         self.after_query()?;
         let (mut settings, definer) = (Vec::new(), *self.settings.definer());
         if routine.definer {
@@ -172,26 +170,12 @@ impl Session {
         Ok(())
     }
 
-    /// Begins the transaction, if none has begun.
-    fn allow_postponed_locks(&mut self) {
-        let may = self.nesting.may_postpone_locks;
-        self.transaction().kv.postpone_locks(may);
-    }
-
-    /// After an attempt at the client's statement: others find its rows locked from now on.
-    pub(crate) async fn take_postponed_locks<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
-        self.nesting.may_postpone_locks = false;
-        let Some(txn) = self.txn.active_mut().filter(|_| self.nesting.has_called) else { return result };
-        txn.kv.postpone_locks(false);
-        let (outcome, _wait) = (result?, self.ctx.activity.waits_for(Wait::Row));
-        txn.kv.take_postponed_locks().await.map(|()| outcome).map_err(kv_error)
-    }
-
     /// A cancelled statement may be dropped inside a routine, which then never gets to
     /// [`Self::leave_routine`].
     pub(crate) fn leave_dropped_routines(&mut self) {
         self.set_definer(None);
-        self.txn.active_mut().into_iter().for_each(|txn| txn.kv.postpone_locks(false));
+        self.txn.active_mut().into_iter().for_each(|txn| txn.kv.allow_deferral(Deferral::Nothing));
+        self.nesting.deferring = Deferring::default();
         if self.nesting.is_nested() {
             self.nesting.reset(false);
         }
@@ -227,6 +211,7 @@ impl Session {
                 ));
             }
             let modes = if chain { self.txn.current_modes(&self.settings) } else { Modes::default() };
+            let was_sharing = self.suspend_deferral(Bearing::Lasts).await?;
             if commit {
                 self.commit().await?;
                 self.nesting.committed = true;
@@ -237,7 +222,8 @@ impl Session {
             self.current.window_end = None;
             self.ctx.db.settle().await?;
             self.txn.set_modes(&mut self.settings, modes)?;
-            self.allow_postponed_locks();
+            self.resume_deferral(was_sharing);
+            self.allow_deferral();
             self.view();
             Ok(())
         })
@@ -375,6 +361,7 @@ impl Session {
                     script::first_word(text).to_ascii_uppercase()
                 )));
             }
+            let was_sharing = self.suspend_deferral(self.nesting.deferring.bearing_of(&statement)).await?;
             // What is prepared outlives the variables.
             let variables = variables
                 .filter(|_| !matches!(statement.utility(), Some(Utility::Prepare(_) | Utility::Execute(_))));
@@ -387,6 +374,7 @@ impl Session {
                 self.run_utility(&mut portal, &prepared, &statement, 0, false, answer).await
             };
             let outcome = work.await;
+            self.resume_deferral(was_sharing);
             self.nesting.variables = outer;
             if let Outcome::Complete(tag) = outcome? {
                 answer.count =

@@ -50,6 +50,10 @@ impl RowSink for Rows {
         Box::pin(async { Ok(()) })
     }
 
+    fn is_about_to_send(&self) -> bool {
+        false
+    }
+
     fn sent(&self) -> bool {
         false
     }
@@ -78,6 +82,10 @@ impl RowSink for Nothing {
     fn ready<'a>(&'a mut self) -> isochrone_kv::BoxFuture<'a, Result<(), Error>> {
         Box::pin(async { Ok(()) })
     }
+    fn is_about_to_send(&self) -> bool {
+        false
+    }
+
     fn sent(&self) -> bool {
         false
     }

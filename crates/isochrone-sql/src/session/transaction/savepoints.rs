@@ -20,7 +20,7 @@ pub(crate) const SUBTRANSACTION: &str = "\0";
 const SAVEPOINTS_MAX: usize = 10_000;
 
 /// What a rollback to a savepoint goes back to.
-pub(super) struct Save {
+pub(crate) struct Save {
     name: String,
     /// `None` until the transaction has begun.
     txn: Option<TxnMark>,
@@ -69,7 +69,26 @@ impl Transaction {
         if self.saves.len() >= SAVEPOINTS_MAX {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints"));
         }
-        let save = Save {
+        let save = self.save(settings, cursors, name);
+        self.saves.push(save);
+        Ok(())
+    }
+
+    /// A savepoint that the caller keeps, for [`Transaction::undo_statement`].
+    pub(crate) fn mark_statement(&mut self, settings: &Settings, cursors: &Cursors) -> Save {
+        self.save(settings, cursors, SUBTRANSACTION)
+    }
+
+    /// Goes back to that mark. The savepoints that were made since have ended. The caller updates what depends on the
+    /// settings.
+    pub(crate) fn undo_statement(&mut self, settings: &mut Settings, cursors: &mut Cursors, start: Save) {
+        self.saves.push(start);
+        self.go_back_to(self.saves.len() - 1, settings, cursors);
+        self.saves.pop();
+    }
+
+    fn save(&mut self, settings: &Settings, cursors: &Cursors, name: &str) -> Save {
+        Save {
             name: name.to_string(),
             txn: self.active.as_mut().map(TxnMark::of),
             settings: settings.mark(),
@@ -79,9 +98,7 @@ impl Transaction {
             channels: self.ctx.shared.objects.channels().mark(),
             locks: self.locks.mark(),
             read_only: self.active().map_or(self.read_only(settings), |txn| txn.read_only),
-        };
-        self.saves.push(save);
-        Ok(())
+        }
     }
 
     /// RELEASE SAVEPOINT.
@@ -107,6 +124,11 @@ impl Transaction {
             )
             .with_hint("Roll back and run the transaction again."));
         }
+        self.go_back_to(at, settings, cursors);
+        Ok(())
+    }
+
+    fn go_back_to(&mut self, at: usize, settings: &mut Settings, cursors: &mut Cursors) {
         self.undo_to(at);
         self.restore_read_only(at);
         let save = &self.saves[at];
@@ -115,7 +137,6 @@ impl Transaction {
         self.ctx.shared.objects.large_objects().close_where(|before, _| before >= save.opened);
         self.ctx.sequences.release();
         settings.restore(&save.settings);
-        Ok(())
     }
 
     /// SE3. Releases what was taken since the client's last savepoint at once, because its ROLLBACK TO may
