@@ -105,7 +105,7 @@ impl Attempt {
     async fn by_shard(&self, parts: Vec<Part>, spans: &[KeyRange]) -> Result<Vec<Part>, Error> {
         let mut shards = self.db.store().shards(KeyRange::all()).await.map_err(kv_error)?;
         shards.retain(|shard| spans.iter().any(|span| span.overlaps(&shard.range)));
-        self.total.store(shards.iter().map(|shard| shard.bytes).sum(), Relaxed);
+        self.total.store(shards.iter().filter_map(|shard| shard.bytes).sum(), Relaxed);
         let (starts, mut cut) =
             (BTreeSet::from_iter(shards.into_iter().map(|shard| shard.range.start)), Vec::new());
         for mut part in parts {

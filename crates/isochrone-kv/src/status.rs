@@ -21,8 +21,9 @@ pub struct ShardInfo {
     pub first_index: u64,
     /// Last index in its log.
     pub last_index: u64,
-    /// About how many bytes the rows of this range take.
-    pub bytes: u64,
+    /// About how many bytes its rows take, of those that were asked for. `None`: they are a part of a range at
+    /// another node, which tells only the whole.
+    pub bytes: Option<u64>,
 }
 
 /// One record of the node log, for `isochrone.wal`.

@@ -91,9 +91,10 @@ pub trait KvStore: Send + Sync {
     fn add_counter<'a>(&'a self, key: Key, n: u64) -> BoxFuture<'a, Result<u64, Error>>;
     /// Cuts shards so that each key starts one. Harmless where one starts already.
     fn split_at<'a>(&'a self, keys: Vec<Key>) -> BoxFuture<'a, Result<(), Error>>;
-    /// The shards that overlap a range, in key order. Their bytes are those within the range, or 0 for a part of a
-    /// shard at another node.
+    /// The shards that overlap a range, in key order.
     fn shards<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<Vec<ShardInfo>, Error>>;
+    /// The storage engine's estimate for a range, if this node has a replica of all of it. It asks nobody.
+    fn bytes_here(&self, range: &KeyRange) -> Option<u64>;
     /// The records of this node's log, at most `max` (the newest), in log order.
     fn wal<'a>(&'a self, max: usize) -> BoxFuture<'a, Result<Vec<WalRow>, Error>>;
     /// The transactions with records or locks anywhere in the cluster, as far as its nodes answer.

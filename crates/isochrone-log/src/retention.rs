@@ -123,7 +123,7 @@ pub(crate) async fn sweep(log: Arc<Log>) -> Result<bool, Error> {
                     .await
                     .map_err(kv_error)?
                     .iter()
-                    .map(|s| s.bytes)
+                    .filter_map(|s| s.bytes)
                     .sum::<u64>(),
             };
             // In whole MiB, so that an idle cluster writes nothing.

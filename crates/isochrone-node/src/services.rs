@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId};
+use isochrone_base::{Bytes, Key, KeyRange, NodeId, RangeSet, ShardId, Timestamp, TxnId};
 use isochrone_consensus::Handle;
 use isochrone_kv::placement::Placement;
 use isochrone_kv::{
@@ -304,10 +304,10 @@ impl NodeServices for Services {
                 }
                 let here = self.local.shards().get(r.shard);
                 let whole = here.as_ref().map_or(r.bytes, |shard| shard.bytes_by_range(&r.ranges));
-                // Only the keys that are asked for count. Other nodes tell no parts of ranges, so those have 0.
+                // Only the keys that are asked for count. Other nodes tell no parts of ranges.
                 let bytes = |own: &KeyRange, whole: u64| match own.intersect(&range) {
-                    part if part == *own => whole,
-                    part => here.as_ref().map_or(0, |shard| shard.estimated_bytes(&part.into())),
+                    part if part == *own => Some(whole),
+                    part => here.as_ref().map(|shard| shard.estimated_bytes(&part.into())),
                 };
                 let ranges = r.ranges.iter().zip(whole).filter(|(own, _)| own.overlaps(&range));
                 infos.extend(ranges.map(|(range, whole)| ShardInfo {
@@ -323,6 +323,13 @@ impl NodeServices for Services {
             infos.sort_by(|a, b| a.range.start.cmp(&b.range.start));
             Ok(infos)
         })
+    }
+
+    fn bytes_here(&self, range: &KeyRange) -> Option<u64> {
+        let shards = self.local.shards();
+        let is_here = RangeSet::from(shards.ranges(range)).contains_range(range);
+        // All replicas share one engine.
+        shards.of_key(&range.start).filter(|_| is_here).map(|any| any.estimated_bytes(&range.clone().into()))
     }
 
     fn wal<'a>(&'a self, max: usize) -> BoxFuture<'a, Result<Vec<WalRow>, Error>> {

@@ -73,7 +73,10 @@ pub(crate) async fn shards(s: &Source<'_>) -> Rows {
     for part in s.context.store.shards(isochrone_base::KeyRange::all()).await.map_err(kv_error)? {
         let place = *places.entry(part.shard).or_insert(shards.len());
         match shards.get_mut(place) {
-            Some(shard) => (shard.range.end, shard.bytes) = (part.range.end, shard.bytes + part.bytes),
+            Some(shard) => {
+                shard.range.end = part.range.end;
+                shard.bytes = shard.bytes.zip(part.bytes).map(|(before, more)| before + more);
+            }
             None => shards.push(part),
         }
     }
@@ -94,7 +97,7 @@ pub(crate) async fn shards(s: &Source<'_>) -> Rows {
             Datum::text(format!("{{{}}}", replicas.join(","))),
             count(x.first_index),
             count(x.last_index),
-            count(x.bytes),
+            x.bytes.map_or(Null, count),
         ]);
     }
     Ok(out)

@@ -222,7 +222,7 @@ impl NodeServices for Services {
             replicas: self.cluster.members.keys().copied().collect(),
             first_index: 1,
             last_index: state.applied,
-            bytes: if state.ranges.within(&range) == state.ranges { state.bytes } else { 0 },
+            bytes: (state.ranges.within(&range) == state.ranges).then_some(state.bytes),
         })))
     }
 

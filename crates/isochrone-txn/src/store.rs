@@ -52,6 +52,10 @@ pub trait NodeServices: Send + Sync {
         let _ = ranges;
         None
     }
+    /// See [`KvStore::bytes_here`].
+    fn bytes_here(&self, _range: &KeyRange) -> Option<u64> {
+        None
+    }
     /// See [`KvStore::schema_lease`].
     fn schema_lease(&self) -> Timestamp;
     /// See [`KvStore::replicas`].
@@ -280,6 +284,10 @@ impl KvStore for Store {
 
     fn shards<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<Vec<ShardInfo>, Error>> {
         self.services.shards(range)
+    }
+
+    fn bytes_here(&self, range: &KeyRange) -> Option<u64> {
+        self.services.bytes_here(range)
     }
 
     fn wal<'a>(&'a self, max: usize) -> BoxFuture<'a, Result<Vec<WalRow>, Error>> {

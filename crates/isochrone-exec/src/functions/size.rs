@@ -90,36 +90,42 @@ fn ranges(function: &str, args: &[Datum], names: &Names) -> Result<Option<Vec<Ke
 
 /// A larger part of a shard counts with its stored size, which is compressed and includes old versions.
 const SCANNED_BYTES_MAX: u64 = 256 << 10;
+const FEW_ROWS: usize = 16;
 
 async fn bytes(range: KeyRange, x: &mut Exec<'_>) -> Result<u64, Error> {
     let mut total = 0;
-    // Most tables end within a page, and their shards are not asked.
-    let Some(mut range) = page(&range, &mut total, x).await? else { return Ok(total) };
+    // A table of a few rows counts with those, however many old versions it has.
+    let Some(rest) = page(&range, FEW_ROWS, &mut total, x).await? else { return Ok(total) };
+    if let Some(stored) = x.store.bytes_here(&range).filter(|stored| *stored > SCANNED_BYTES_MAX) {
+        return Ok(stored);
+    }
+    // Most others end within a page, and their shards are not asked.
+    let Some(mut range) = page(&rest, BATCH_ROWS, &mut total, x).await? else { return Ok(total) };
     let mut shards = x.store.shards(range.clone()).await.map_err(kv_error)?;
-    shards.retain(|shard| shard.bytes > SCANNED_BYTES_MAX);
+    shards.retain(|shard| shard.bytes > Some(SCANNED_BYTES_MAX));
     shards.sort_by(|a, b| a.range.start.cmp(&b.range.start));
     let mut unread = Vec::new();
     for shard in shards {
         let part = shard.range.intersect(&range);
         if !part.is_empty() {
-            total += shard.bytes;
+            total += shard.bytes.unwrap_or(0);
             unread.push(KeyRange { start: std::mem::replace(&mut range.start, part.end), end: part.start });
         }
     }
     unread.push(range);
     unread.retain(|range| !range.is_empty());
     while let Some(range) = unread.pop() {
-        unread.extend(page(&range, &mut total, x).await?);
+        unread.extend(page(&range, BATCH_ROWS, &mut total, x).await?);
     }
     Ok(total)
 }
 
 /// Adds the bytes of some rows, and gives the rest of the range.
-async fn page(range: &KeyRange, total: &mut u64, x: &mut Exec<'_>) -> Result<Option<KeyRange>, Error> {
+async fn page(range: &KeyRange, rows_max: usize, total: &mut u64, x: &mut Exec<'_>) -> Result<Option<KeyRange>, Error> {
     x.pause(BATCH_WORK).await?;
     let page = x
         .txn
-        .peek_scan(range, ScanOptions { reverse: false, rows_max: BATCH_ROWS })
+        .peek_scan(range, ScanOptions { reverse: false, rows_max })
         .await
         .map_err(kv_error)?;
     *total += page.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();

@@ -291,7 +291,7 @@ async fn shards_of(
                 format!("{{{}}}", replicas.join(",")).into(),
                 Datum::Int8(s.first_index as i64),
                 Datum::Int8(s.last_index as i64),
-                Datum::Int8(s.bytes as i64),
+                s.bytes.map_or(Datum::Null, |bytes| Datum::Int8(bytes as i64)),
             ]
         })
         .collect())
