@@ -122,8 +122,10 @@ pub struct DdlState {
     pub own_role: Option<(isochrone_base::Key, isochrone_kv::Lock)>,
     /// The session's temporary schema, as the transaction has it.
     pub temporary: Option<Arc<TemporarySchema>>,
-    /// The rows of the temporary tables that it has made, by table id. They last at least until its end.
+    /// The rows of the temporary tables that it has made, by table id. They keep their ids until its end.
     pub temporary_rows: std::collections::BTreeMap<u32, isochrone_kv::TemporaryRows>,
+    /// Those of them that a descriptor has named, and that are not discarded yet.
+    pub named_rows: std::collections::BTreeSet<u32>,
     /// Temporary schemas that it discarded: their rows are removed after its end.
     pub discarded: Vec<Arc<TemporarySchema>>,
     /// The catalog before the running statement changed it, until [`access::settle`] has looked at the difference.

@@ -80,6 +80,18 @@ impl DdlContext<'_> {
         Ok(id)
     }
 
+    /// Frees the rows that the transaction has made and replaced, unless a savepoint or a statement still has a schema
+    /// that names them.
+    pub async fn discard_unnamed_rows(&mut self) -> Result<(), Error> {
+        let DdlState { named_rows, temporary_rows, .. } = &mut *self.state;
+        let is_unnamed = |id: &u32| temporary_rows.get(id).is_some_and(|rows| Arc::strong_count(&rows.owner) == 1);
+        let unnamed = Vec::from_iter(named_rows.extract_if(.., is_unnamed));
+        for id in unnamed {
+            self.txn.discard_temporary(id).await.map_err(kv_error)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn edit_temporary(&mut self, change: impl FnOnce(&mut TemporarySchema)) {
         if let Some(schema) = &mut self.state.temporary {
             let mut next = TemporarySchema::clone(schema);
@@ -142,6 +154,7 @@ impl DdlContext<'_> {
             rows.ok_or_else(|| Error::internal("a temporary table has rows in the store"))
         };
         let rows = new_rows.map(rows_of).transpose()?;
+        self.state.named_rows.extend(new_rows.filter(|id| self.state.temporary_rows.contains_key(id)));
         self.edit_temporary(|schema| {
             if let Some(id) = old_rows {
                 schema.rows.remove(&id);

@@ -206,6 +206,8 @@ pub trait KvTxn: Send {
     fn journal(&mut self, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error>;
     /// Sets what a reader of the journal learns before its entries. Without entries so far, it does nothing.
     fn label_journal(&mut self, label: Bytes);
+    /// Frees the rows and the writes of a temporary table that no rollback can bring back. Reads of it fail from now on.
+    fn discard_temporary(&mut self, table_id: u32) -> BoxFuture<'_, Result<(), Error>>;
     /// Has it written or deleted the key after the mark? Hidden writes count.
     fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error>;
     /// Bytes buffered so far.

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use isochrone_base::keyspace::{TEMPORARY_TABLES, table_range, temporary_table_of};
+use isochrone_base::sync::lock;
 use isochrone_base::{Key, KeyRange, Timestamp, Value};
 use isochrone_kv::{Error, TemporaryRows};
 
@@ -30,10 +31,6 @@ pub(crate) struct TemporaryTables {
     memory_bytes: Arc<AtomicUsize>,
 }
 
-fn lock(directory: &Mutex<Directory>) -> MutexGuard<'_, Directory> {
-    directory.lock().expect("no panic while the lock is held")
-}
-
 /// Removes a table when it is dropped.
 #[derive(Debug)]
 struct Owner(u32, Weak<Mutex<Directory>>);
@@ -43,6 +40,10 @@ impl Drop for Owner {
         // The files are closed after the lock is released.
         let _table = self.1.upgrade().and_then(|directory| lock(&directory).tables.remove(&self.0));
     }
+}
+
+pub(crate) fn dropped() -> Error {
+    Error::NoSuch("the temporary table has been dropped".into())
 }
 
 /// The temporary table that a range lies in.
@@ -73,7 +74,7 @@ impl TemporaryTables {
     }
 
     pub fn get(&self, id: u32) -> Result<Table, Error> {
-        self.find(id).ok_or_else(|| Error::NoSuch("the temporary table has been dropped".into()))
+        self.find(id).ok_or_else(dropped)
     }
 
     /// Removes a range of a table, if that still exists.

@@ -20,10 +20,11 @@ pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
+use isochrone_base::keyspace::temporary_table_of;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, Value};
 use isochrone_kv::buffer::{WriteBuffer, covered, overlay, rest_after};
 use isochrone_kv::{Error, Page, ScanOptions, TempSpace};
@@ -61,6 +62,31 @@ pub(crate) struct Spilled {
     /// Rows, and bytes of keys and values; with those that were overwritten or rolled back since.
     pub rows: usize,
     pub bytes: usize,
+    discarded: Discarded,
+}
+
+/// The temporary tables whose writes are left out of new runs, and what they still take in older ones.
+#[derive(Default)]
+struct Discarded {
+    tables: BTreeSet<u32>,
+    bytes: usize,
+    /// What the other temporary tables take, and what all writes do.
+    live_bytes: BTreeMap<u32, usize>,
+    all_bytes: usize,
+}
+
+impl Discarded {
+    fn has(&self, key: &[u8]) -> bool {
+        temporary_table_of(key).is_some_and(|table| self.tables.contains(&table))
+    }
+
+    fn note_write(&mut self, key: &[u8], value: Option<&[u8]>) {
+        let bytes = key.len() + value.map_or(0, <[u8]>::len);
+        self.all_bytes += bytes;
+        if let Some(table) = temporary_table_of(key) {
+            *self.live_bytes.entry(table).or_default() += bytes;
+        }
+    }
 }
 
 /// Lets other tasks run during long work on runs.
@@ -138,10 +164,14 @@ impl Spilled {
         (self.rows, self.bytes) = (self.rows + buffer.rows(), self.bytes + buffer.bytes());
         let mut keys = buffer.history().peekable();
         while let Some((key, writes)) = keys.next() {
+            if self.discarded.has(key) {
+                continue;
+            }
             let known = reads.take(key);
             self.seen_max = self.seen_max.max(known.map(|known| known.seen));
             for write in writes {
                 writer.push(key, write.number, known, write.value.as_deref())?;
+                self.discarded.note_write(key, write.value.as_deref());
             }
             if keys.peek().is_none_or(|(next, _)| index_of(next) != index_of(key)) {
                 let end = self.ends.entry(index_of(key).to_vec()).or_default();
@@ -180,6 +210,10 @@ impl Spilled {
         let mut writer = self.writer(space, runs[0].level + 1, runs.iter().map(|run| run.entries).sum())?;
         let (mut entries, mut pace) = (Merge::new(runs, &ALL, false)?, Pace::default());
         while let Some(entry) = entries.next()? {
+            if self.discarded.has(&entry.key) {
+                pace.step(0).await;
+                continue;
+            }
             let value = if entry.number == UNDONE { None } else { entry.value.load()? };
             writer.push(&entry.key, entry.number, entry.known, value.as_deref())?;
             pace.step(value.map_or(0, |value| value.len())).await;
@@ -189,6 +223,21 @@ impl Spilled {
         self.cost = 0;
         self.plan();
         Ok(())
+    }
+
+    /// Nobody will read this temporary table again. Once such tables fill half of the runs, those are rewritten.
+    pub async fn discard(&mut self, table: u32, space: Option<&Arc<TempSpace>>) -> Result<(), Error> {
+        let discarded = &mut self.discarded;
+        discarded.tables.insert(table);
+        discarded.bytes += discarded.live_bytes.remove(&table).unwrap_or(0);
+        let Some(space) = space.filter(|_| 2 * discarded.bytes > discarded.all_bytes) else { return Ok(()) };
+        discarded.all_bytes -= std::mem::take(&mut discarded.bytes);
+        self.due = Some((0..self.runs.len(), 0));
+        self.merge(space).await
+    }
+
+    pub fn is_discarded(&self, table: u32) -> bool {
+        self.discarded.tables.contains(&table)
     }
 
     /// Undoes the writes above this number.

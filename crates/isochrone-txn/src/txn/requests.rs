@@ -427,6 +427,10 @@ impl KvTxn for Txn {
         self.writes.buffer.label_journal(label);
     }
 
+    fn discard_temporary(&mut self, table_id: u32) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { self.discard_table(table_id).await.map_err(|e| self.fail(e)) })
+    }
+
     fn has_written(&mut self, key: &[u8], since: Savepoint) -> Result<bool, Error> {
         self.writes.has_written(key, since)
     }

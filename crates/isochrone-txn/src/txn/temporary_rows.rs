@@ -3,7 +3,7 @@
 //! The writes are buffered with all others, so savepoints and spills treat them alike. They are set aside before the
 //! commit, and applied once it has succeeded. Reads take no locks and are not validated.
 
-use isochrone_base::keyspace::temporary_table_of;
+use isochrone_base::keyspace::{table_range, temporary_table_of};
 use isochrone_base::{KeyRange, Timestamp, Value};
 use isochrone_kv::{Error, KvTxn, Page, ScanOptions, Snapshot};
 use isochrone_shard::api::BoxFuture;
@@ -13,10 +13,13 @@ use super::Txn;
 use crate::commit::detached;
 use crate::spill::Pace;
 use crate::spill::table::Rows;
-use crate::temporary::Changes;
+use crate::temporary::{Changes, dropped};
 
 impl Txn {
     async fn committed_rows(&self, id: u32) -> Result<OwnedMutexGuard<Rows>, Error> {
+        if self.writes.spilled.is_discarded(id) {
+            return Err(dropped());
+        }
         let rows = self.cx.coordinator.temporary.get(id)?.lock_owned().await;
         if matches!(self.cx.options.snapshot, Snapshot::At(ts) if ts < rows.changed) {
             let why = "a temporary table has no history, and it has changed since the time that is read";
@@ -50,6 +53,13 @@ impl Txn {
             tokio::task::yield_now().await;
         }
         Ok(Page::default())
+    }
+
+    /// See [`KvTxn::discard_temporary`]. Writes that are still in memory go with the next spill.
+    pub(super) async fn discard_table(&mut self, id: u32) -> Result<(), Error> {
+        let coordinator = self.cx.coordinator.clone();
+        self.writes.spilled.discard(id, coordinator.config.temp.as_ref()).await?;
+        coordinator.temporary.clear(id, &table_range(id)).await
     }
 
     /// Prepares the changes of temporary tables. Their writes leave the buffer, but stay in its temporary files.

@@ -168,7 +168,10 @@ pub(crate) async fn with_ddl(session: &mut Session, job: Job<'_>) -> Result<Made
         Job::RaiseVersion => job.attempt(&mut ctx),
         _ => Box::pin(ctx.execute(&job)),
     };
-    let result = work.await;
+    let mut result = work.await;
+    if result.is_ok() {
+        result = ctx.discard_unnamed_rows().await.and(result);
+    }
     txn.ddl.newer_indexes.drain(..).for_each(|(table, index)| txn.older.hide_index(table, index));
     notices.retain(|notice| session.settings.sends(notice.severity));
     notices.into_iter().for_each(|notice| session.reporter.notices.push(notice));
