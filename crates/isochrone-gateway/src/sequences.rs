@@ -4,7 +4,8 @@
 //! ahead in blocks. `setval` writes a new base and a new epoch, and the counter of the new epoch starts at 0.
 //!
 //! In a cluster, a sequence with CACHE 1 is *ordered*: one gateway owns it (`owner`), and the others ask that one
-//! (`rounds`). Of every other sequence, and on a single node, each gateway takes blocks of its own.
+//! (`rounds`). Of every other sequence, and on a single node, each gateway takes blocks of its own. A temporary
+//! sequence is only in its gateway's memory.
 //!
 //! Invariants
 //!   SQ1  Within an epoch no value is given out twice, whatever rolls back or crashes.
@@ -30,6 +31,7 @@ use isochrone_base::keyspace::SEQUENCE_COUNTER;
 use isochrone_base::sync::Striped;
 use isochrone_base::{Key, NodeId, Timestamp, version};
 use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::store::sequence_key;
 use isochrone_env::Timer;
 use isochrone_kv::{self as kv, KvStore, KvTxn, Lock, TxnOptions, counter_value};
@@ -61,11 +63,17 @@ struct State {
     free: Range<u64>,
     /// It has drawn `free` as the owner, which it may have ceased to be.
     lease: Option<Lease>,
+    /// Of a temporary sequence, which has no other state: see [`StoredState::called`].
+    temporary_called: Option<bool>,
 }
 
 impl State {
     fn new(base: i128, epoch: u64) -> State {
-        State { base, epoch, free: 0..0, lease: None }
+        State { base, epoch, free: 0..0, lease: None, temporary_called: None }
+    }
+
+    fn temporary(StoredState { base, epoch, called }: StoredState) -> State {
+        State { free: 0..u64::MAX, temporary_called: Some(called), ..State::new(base, epoch) }
     }
 
     fn left(&self) -> u64 {
@@ -213,6 +221,12 @@ impl NodeSequences {
         f(&mut self.states.of(counter))
     }
 
+    /// Locks the state of a temporary sequence.
+    fn with_temporary<R>(&self, sequence: &SequenceDescriptor, f: impl FnOnce(&mut State) -> R) -> R {
+        let initial = || State::temporary(StoredState::initial(sequence));
+        self.with(sequence.counter, |m| f(m.entry(sequence.counter).or_insert_with(initial)))
+    }
+
     /// The sequence's epoch, from the cache or the store.
     async fn epoch(&self, sequence: &SequenceDescriptor) -> Result<u64, Error> {
         if let Some(epoch) = self.known_epoch(sequence.counter) {
@@ -235,6 +249,13 @@ impl NodeSequences {
         let mut stands = Vec::with_capacity(sequences.len());
         let mut by_owner: BTreeMap<NodeId, Vec<u32>> = BTreeMap::new();
         for sequence in sequences {
+            if is_temporary(&sequence.schema) {
+                stands.push(self.with_temporary(sequence, |s| {
+                    let called = s.temporary_called == Some(true);
+                    (StoredState { base: s.base, epoch: s.epoch, called }, s.free.start)
+                }));
+                continue;
+            }
             let counter = sequence.counter;
             let state = read_state(&mut *txn, counter).await?;
             let state = state.unwrap_or(StoredState::initial(sequence));
@@ -279,6 +300,10 @@ impl NodeSequences {
         n: u64,
         block_min: u64,
     ) -> Result<Drawn, Error> {
+        if is_temporary(&sequence.schema) {
+            let exhausted = || kv_error(kv::Error::TooLarge("counter is exhausted".into()));
+            return self.with_temporary(sequence, |state| state.take(n)).ok_or_else(exhausted);
+        }
         loop {
             if let Some(drawn) = self.with(sequence.counter, |m| m.get_mut(&sequence.counter)?.take(n)) {
                 return Ok(drawn);
@@ -327,6 +352,10 @@ impl NodeSequences {
         }
         // A base beyond the bounds is fine: the next value is refused then.
         let base = i128::from(value) + if called { i128::from(sequence.increment) } else { 0 };
+        if is_temporary(&sequence.schema) {
+            self.with_temporary(sequence, |s| *s = State::temporary(StoredState { base, epoch: s.epoch + 1, called }));
+            return Ok(());
+        }
         let key = sequence_key(sequence.counter);
         for attempt in 1.. {
             let mut txn = self
@@ -385,7 +414,7 @@ impl NodeSequences {
 
     /// The schema lease was lost: what is known may be old.
     pub fn forget_all(&self) {
-        self.states.each().for_each(|mut states| states.clear());
+        self.states.each().for_each(|mut states| states.retain(|_, state| state.temporary_called.is_some()));
     }
 
     /// The sequence is gone: forgets it.

@@ -1,6 +1,6 @@
 //! The temporary schema of a session. Its descriptors live in the session's memory and are laid over the committed catalog,
 //! so DDL on them takes no lock and tells no other gateway. The rows of its tables stay at this node.
-//! The counters of its sequences are stored as all others are.
+//! So do the counters of its sequences. Releases up to cluster version 3 have stored both.
 //!
 //!     table 4: node, oid of the schema, kind, id      a *marker*, with an empty value: see `Stored`
 //!
