@@ -179,6 +179,10 @@ async fn split_keys(
         }
         keys.push(key);
     }
+    if isochrone_catalog::schemas::is_temporary(&table.schema) {
+        let message = format!("temporary table \"{}\" has no shards, skipping", table.name);
+        session.reporter.inform("NOTICE", message);
+    }
     Ok(keys)
 }
 
