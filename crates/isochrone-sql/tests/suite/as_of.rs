@@ -183,6 +183,10 @@ async fn fresh_enough() {
     c.ok("commit; begin read only").await;
     assert_eq!(c.rows("select count(*) from t").await, ["1"]);
     c.ok("commit").await;
+    // A temporary table has no history, so its session reads the present.
+    let mut owner = Client::new(&db).await;
+    owner.ok("create temp view v as table t; set read_freshness = any").await;
+    assert_eq!(owner.rows("select count(*) from t").await, ["2"]);
     // What the session wrote itself it sees (R25).
     c.ok("insert into t values (3)").await;
     assert_eq!(c.rows("select count(*) from t").await, ["3"]);

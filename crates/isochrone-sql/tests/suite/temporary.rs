@@ -108,3 +108,43 @@ async fn a_failed_commit_leaves_the_rows_as_they_were() {
     assert!(a.run("commit").await.contains("40001"));
     assert_eq!(a.rows("select k from t").await, ["1"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn replaced_rows_stay_while_a_savepoint_needs_them() {
+    let mut c = Client::new(&database()).await;
+    let reload = |rows: u32| format!("truncate t; insert into t select generate_series(1, {rows})");
+    c.ok("begin; create temp table t (k int primary key)").await;
+    for step in [reload(1), reload(2), "savepoint s".into(), reload(3), reload(4), "rollback to s".into()] {
+        c.ok(&step).await;
+    }
+    assert_eq!(c.rows("select count(*) from t").await, ["2"]);
+    for step in ["release s", "alter table t alter k type text", "create table p as table t", "commit"] {
+        c.ok(step).await;
+    }
+    assert_eq!(c.rows("select count(*) from t join p using (k)").await, ["2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn sequences_leave_nothing_but_their_marker_in_the_store() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create temp table t (k serial); insert into t select from generate_series(1, 100)").await;
+    assert_eq!(c.rows("select last_value, is_called from t_k_seq").await, ["100|t"]);
+    c.ok("select setval('t_k_seq', 500); alter sequence t_k_seq increment 10").await;
+    db.sequences().forget_all();
+    assert_eq!(c.rows("select nextval('t_k_seq')").await, ["510"]);
+    let counters = KeyRange::prefix(&isochrone_base::keyspace::SEQUENCE_COUNTER[..]);
+    let options = ScanOptions { reverse: false, rows_max: 1 };
+    assert_eq!(db.store().begin(Default::default()).scan(&counters, options).await.unwrap().rows, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn split_at_says_that_there_are_no_shards() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create temp table t (k int primary key)").await;
+    let before = db.store().shards(KeyRange::all()).await.unwrap().len();
+    let out = c.run("alter table t split at values (5)").await;
+    assert!(out.contains("temporary table \"t\" has no shards, skipping"), "{out}");
+    assert_eq!(db.store().shards(KeyRange::all()).await.unwrap().len(), before);
+}

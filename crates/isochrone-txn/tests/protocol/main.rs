@@ -13,6 +13,7 @@ mod index_reads;
 mod lookups;
 mod model;
 mod net;
+mod postponed;
 mod reads;
 mod rules;
 mod spilling;

@@ -105,6 +105,8 @@ pub struct World {
     recover: Mutex<Option<Arc<dyn Recover>>>,
     pub chaos: Mutex<Option<Chaos>>,
     pub unlocks: Mutex<Vec<Key>>,
+    /// Whether its shards count as those of another node.
+    pub is_remote: AtomicBool,
 }
 
 #[derive(Clone)]
@@ -126,6 +128,7 @@ impl World {
             recover: Mutex::default(),
             chaos: Mutex::default(),
             unlocks: Mutex::default(),
+            is_remote: AtomicBool::new(false),
         })
     }
 
@@ -473,6 +476,10 @@ impl ShardClient for Net {
                 }
             }
         })
+    }
+
+    fn is_remote(&self, _key: &[u8]) -> bool {
+        self.world.is_remote.load(Ordering::SeqCst)
     }
 
     fn lock_many<'a>(

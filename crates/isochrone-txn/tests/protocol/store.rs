@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp};
+use isochrone_env::fake::MemDisk;
 use isochrone_kv::{
-    BoxFuture, Error, Gateway, KvStore, LockRow, NodeInfo, ReplicaInfo, ShardInfo, Told, TxnInfo, WalRow,
+    BoxFuture, Claim, Error, Gateway, KvStore, Lock, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TempSpace, Told, TxnInfo, WalRow,
     counter_value,
 };
 use isochrone_txn::retry::retry;
-use isochrone_txn::{Config, NodeServices, Store};
+use isochrone_txn::{Config, NodeServices, Staging, Store};
 
 use crate::net::{Action, Kind, World, node};
 
@@ -135,4 +137,55 @@ async fn repeats_only_what_is_certainly_aborted() {
         .await;
         assert_eq!((got, runs), (Err(error), times));
     }
+}
+
+/// TR2, whether the rows stay in memory or spill.
+#[tokio::test(start_paused = true)]
+async fn a_commit_of_temporary_rows_sends_no_message() {
+    for spill_bytes in [usize::MAX, 1_000] {
+        let (world, store, _) = store_that_spills(spill_bytes);
+        let table = store.new_temporary_table();
+        let mut txn = store.begin(Default::default());
+        for key in temporary_keys(table.table_id) {
+            assert_eq!(txn.claim(&key).await, Ok(Claim::Free));
+            txn.put(key, Some("row".into())).unwrap();
+        }
+        txn.stage().await.unwrap();
+        txn.commit().await.unwrap();
+        let mut txn = store.begin(Default::default());
+        for key in temporary_keys(table.table_id) {
+            assert_eq!(txn.get(&key, Lock::Exclusive).await, Ok(Some("row".into())));
+        }
+        txn.commit().await.unwrap();
+        assert_eq!(world.kinds(), []);
+        assert!(world.unlocks.lock().unwrap().is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn discarded_temporary_tables_leave_the_temporary_files() {
+    let (world, store, space) = store_that_spills(1_000);
+    let (mut txn, mut sizes) = (store.begin(Default::default()), Vec::new());
+    txn.put(b"kept".to_vec(), Some("row".into())).unwrap();
+    let tables = Vec::from_iter((0..20).map(|_| store.new_temporary_table()));
+    for table in &tables {
+        temporary_keys(table.table_id).for_each(|key| txn.put(key, Some("row".into())).unwrap());
+        sizes.push(space.bytes());
+        txn.discard_temporary(table.table_id).await.unwrap();
+    }
+    assert!(sizes.iter().all(|bytes| (1..2 * sizes[0]).contains(bytes)), "{sizes:?}");
+    txn.commit().await.unwrap();
+    assert_eq!(world.value(b"kept").as_deref(), Some("row"));
+}
+
+fn store_that_spills(spill_bytes: usize) -> (Arc<World>, Store, Arc<TempSpace>) {
+    let (world, space) = (World::new(&[]), TempSpace::new(Arc::new(MemDisk::new()), "/tmp".into(), u64::MAX));
+    let staging = Staging { spill_bytes, ..Staging::default() };
+    let config = Config { staging, temp: Some(space.clone()), ..Config::default() };
+    let store = Store::new(node(&world, 1, config).coordinator, Arc::new(NoServices));
+    (world, store, space)
+}
+
+fn temporary_keys(table_id: u32) -> impl Iterator<Item = Key> {
+    (0..500u32).map(move |n| [&index_prefix(table_id, 0)[..], &n.to_be_bytes()].concat())
 }
