@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Looks for ordinary work that costs much more than on PostgreSQL 15, or whose cost grows faster.
 
-    ISOCHRONE_BIN=target/release/isochrone bench/cliffs.py [--nodes 3] [--only PATTERN]
+    ISOCHRONE_BIN=target/release/isochrone bench/cliffs.py [--nodes 3] [--only PATTERN] [--isolation LEVEL]
 
 Each file in cliffs/ has a schema and its probes, in which `:n` stands for a size. A probe runs at that size and
 at ten times it, in a transaction that is rolled back. Its cost is the least processor time that the servers took in
@@ -28,6 +28,7 @@ from servers import Answer, difference, postgres
 
 from harness.nodes import Cluster
 
+LEVELS = ("read committed", "repeatable read", "serializable")
 RUNS_MAX = 7
 PROBE_SECONDS_MAX = 0.3  # After this long a probe is not run again, once it has had two runs.
 RATIO_AIM = 3
@@ -72,7 +73,7 @@ class Side:
         return Cost(min(cost.seconds for cost in costs), min(cost.messages for cost in costs), answer)
 
 
-def open_sides(nodes: Cluster, postgres_port: int, database: str, schema: str) -> tuple[Side, Side]:
+def open_sides(nodes: Cluster, postgres_port: int, database: str, schema: str, level: str | None) -> tuple[Side, Side]:
     """Loads a schema into a new database of each system."""
     Session(nodes.ports()[0]).require(f"CREATE DATABASE {database}")
     PostgresSession(postgres_port).require(f"CREATE DATABASE {database} TEMPLATE template0 LC_COLLATE 'C'")
@@ -83,6 +84,8 @@ def open_sides(nodes: Cluster, postgres_port: int, database: str, schema: str) -
         for sql in [*re.split(r";\n(?=[A-Z]+ )(?!END )", schema), "VACUUM ANALYZE"]:
             session.require(sql)
         session.set("statement_timeout", "10s")
+        if level:
+            session.set("default_transaction_isolation", level)
     if len(nodes.ports()) > 1:
         for (shard,) in ours.require("SELECT shard FROM isochrone.shards WHERE leader <> 2"):
             ours.require(f"ALTER SHARD {shard.decode()} TRANSFER LEADER TO 2")
@@ -99,7 +102,7 @@ def costs_of(file: Path, options: argparse.Namespace, postgres_port: int) -> Ite
         if not (probes := {name: sql for name, sql in probes.items() if re.search(options.only, name)}):
             return
         with Cluster(options.nodes, ["--memory=2GB"]) as nodes:
-            sides = open_sides(nodes, postgres_port, f"{file.stem}_{size}", schema)
+            sides = open_sides(nodes, postgres_port, f"{file.stem}_{size}", schema, options.isolation)
             for name, sql in probes.items():
                 costs.setdefault(name, []).extend(side.cost(sql) for side in sides)
                 if size > options.size:
@@ -125,6 +128,7 @@ def main() -> bool:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--only", default="", metavar="PATTERN", help="a regular expression to search for in the names")
     parser.add_argument("--nodes", type=int, default=1)
+    parser.add_argument("--isolation", choices=LEVELS, help="of both systems; without it, each has its default")
     parser.add_argument("--size", type=int, default=1000, help="the smaller size; a multiple of 1000")
     options = parser.parse_args()
     ratios, faults = {}, 0
