@@ -84,7 +84,8 @@ impl DdlContext<'_> {
     /// that names them.
     pub async fn discard_unnamed_rows(&mut self) -> Result<(), Error> {
         let DdlState { named_rows, temporary_rows, .. } = &mut *self.state;
-        let is_unnamed = |id: &u32| temporary_rows.get(id).is_some_and(|rows| Arc::strong_count(&rows.owner) == 1);
+        let is_unnamed =
+            |id: &u32| temporary_rows.get(id).is_some_and(|rows| Arc::strong_count(&rows.owner) == 1);
         let unnamed = Vec::from_iter(named_rows.extract_if(.., is_unnamed));
         for id in unnamed {
             self.txn.discard_temporary(id).await.map_err(kv_error)?;

@@ -353,7 +353,9 @@ impl NodeSequences {
         // A base beyond the bounds is fine: the next value is refused then.
         let base = i128::from(value) + if called { i128::from(sequence.increment) } else { 0 };
         if is_temporary(&sequence.schema) {
-            self.with_temporary(sequence, |s| *s = State::temporary(StoredState { base, epoch: s.epoch + 1, called }));
+            self.with_temporary(sequence, |s| {
+                *s = State::temporary(StoredState { base, epoch: s.epoch + 1, called })
+            });
             return Ok(());
         }
         let key = sequence_key(sequence.counter);

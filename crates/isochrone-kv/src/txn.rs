@@ -7,8 +7,8 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
 use crate::{
-    BatchRead, BoxFuture, Columns, Deferral, Error, Found, Isolation, Lock, LockMode, Offer, Page, Read, ScanOptions,
-    Validate,
+    BatchRead, BoxFuture, Columns, Deferral, Error, Found, Isolation, Lock, LockMode, Offer, Page, Read,
+    ScanOptions, Validate,
 };
 #[cfg(doc)]
 use crate::{Snapshot, TxnOptions};

@@ -51,6 +51,7 @@ pub mod round_trips;
 pub mod row_by_row;
 pub mod sequences;
 pub mod sessions;
+pub mod shared_snapshots;
 pub mod slots;
 pub mod steps;
 pub mod topics;

@@ -34,7 +34,13 @@ impl LinkLocks<'_> {
         LinkLocks { locks: self.locks, ..*self }
     }
 
-    async fn acquire(&mut self, oid: u32, mode: Mode, txn: &mut dyn KvTxn, activity: &Activity) -> Result<(), Error> {
+    async fn acquire(
+        &mut self,
+        oid: u32,
+        mode: Mode,
+        txn: &mut dyn KvTxn,
+        activity: &Activity,
+    ) -> Result<(), Error> {
         let relation = Relation { database: self.database, oid };
         let is_held = match mode {
             Mode::RowShare => self.locks.holds_at_least(relation, mode),

@@ -121,13 +121,14 @@ async fn bytes(range: KeyRange, x: &mut Exec<'_>) -> Result<u64, Error> {
 }
 
 /// Adds the bytes of some rows, and gives the rest of the range.
-async fn page(range: &KeyRange, rows_max: usize, total: &mut u64, x: &mut Exec<'_>) -> Result<Option<KeyRange>, Error> {
+async fn page(
+    range: &KeyRange,
+    rows_max: usize,
+    total: &mut u64,
+    x: &mut Exec<'_>,
+) -> Result<Option<KeyRange>, Error> {
     x.pause(BATCH_WORK).await?;
-    let page = x
-        .txn
-        .peek_scan(range, ScanOptions { reverse: false, rows_max })
-        .await
-        .map_err(kv_error)?;
+    let page = x.txn.peek_scan(range, ScanOptions { reverse: false, rows_max }).await.map_err(kv_error)?;
     *total += page.rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
     Ok(page.rest)
 }

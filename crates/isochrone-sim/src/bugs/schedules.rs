@@ -6,8 +6,8 @@ use isochrone_base::version::NEWEST;
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
     exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
-    past, queues, races, reclaims, repairs, row_by_row, sequences, sessions, slots, topics, upgrades,
-    write_skew,
+    past, queues, races, reclaims, repairs, row_by_row, sequences, sessions, shared_snapshots, slots, topics,
+    upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -269,6 +269,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("outdated-managers-stay-known", advisory::request_at_a_replaced_primary::<true>),
     ("outage-ends-unsteadiness", half_failures::unsteady_through_outages),
     ("postponed-locks-are-not-taken", row_by_row::postponed_locks),
+    ("shared-reads-are-not-validated", shared_snapshots::loop_behind_a_mutex::<false>),
+    ("statement-stays-at-a-shared-snapshot", shared_snapshots::loop_behind_a_mutex::<true>),
     ("batch-keeps-later-locks", row_by_row::upsert_behind_a_holder),
     ("cut-off-gateway-manages-locks", advisory::request_while_cut_off),
     ("slow-advisory-manager-stays", advisory::slow_primary),

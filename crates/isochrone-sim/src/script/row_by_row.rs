@@ -31,13 +31,13 @@ const ADD_TO_ALL: &str =
 
 type Outcome = (Client, Result<Vec<Vec<Datum>>, Error>);
 
-struct Sessions {
-    stage: Stage,
+pub(super) struct Sessions {
+    pub stage: Stage,
     gateways: [Arc<Gateway>; 2],
 }
 
 impl Sessions {
-    fn open(seed: u64) -> Result<Sessions, String> {
+    pub fn open(seed: u64) -> Result<Sessions, String> {
         let stage = stage(seed, true)?;
         let gateway = |node| stage.fleet.life(node).ok_or("a node is down")?.gateway();
         let mut sessions = Sessions { gateways: [gateway(GATEWAY)?, gateway(ELSEWHERE)?], stage };
@@ -45,7 +45,12 @@ impl Sessions {
     }
 
     /// Begins statements at the far gateway (0) or at the leader (1), up to the first that fails.
-    fn begin(&self, at: usize, client: Option<Client>, statements: &[&str]) -> Part<Result<Outcome, Error>> {
+    pub fn begin(
+        &self,
+        at: usize,
+        client: Option<Client>,
+        statements: &[&str],
+    ) -> Part<Result<Outcome, Error>> {
         let (gateway, statements) =
             (self.gateways[at].clone(), Vec::from_iter(statements.iter().map(|s| s.to_string())));
         self.stage.spawn(gateway.id, |_| async move {
@@ -61,15 +66,21 @@ impl Sessions {
         })
     }
 
-    fn finish(&mut self, part: Part<Result<Outcome, Error>>) -> Result<Outcome, String> {
+    pub fn finish(&mut self, part: Part<Result<Outcome, Error>>) -> Result<Outcome, String> {
         self.stage.until(WAIT_MAX, "the statements end", |_| part.is_done())?;
         part.take().expect("it is done").map_err(|e| e.to_string())
     }
 
     /// All of them must succeed.
-    fn run(&mut self, at: usize, client: Option<Client>, statements: &[&str]) -> Result<Client, String> {
+    pub fn run(&mut self, at: usize, client: Option<Client>, statements: &[&str]) -> Result<Client, String> {
         let (client, result) = self.finish(self.begin(at, client, statements))?;
         result.map(|_| client).map_err(|e| format!("{statements:?}: {e}"))
+    }
+
+    /// The one value of a query at the leader.
+    pub fn number(&mut self, query: &str) -> Result<i64, String> {
+        let rows = self.finish(self.begin(1, None, &[query]))?.1.map_err(|e| e.to_string())?;
+        rows[0][0].as_i64().ok_or_else(|| format!("{query}: no number"))
     }
 }
 
@@ -139,9 +150,8 @@ pub fn upsert_behind_a_holder(seed: u64) -> Result<(), String> {
     let later = ["SET LOCAL lock_timeout = 200", "INSERT INTO parent VALUES (5031, NULL, 1)", "COMMIT"];
     sessions.run(1, Some(holder), &later).map_err(|why| format!("LA1: {why}"))?;
     sessions.finish(waiter)?.1.map_err(|e| format!("the upsert fails: {e}"))?;
-    let sum = sessions.begin(1, None, &["SELECT sum(n) FROM parent"]);
-    match sessions.finish(sum)?.1.map_err(|e| e.to_string())?[0][0].as_i64() {
-        Some(212) => Ok(()),
-        sum => Err(format!("SIM1: the sum is {sum:?}, and not 212")),
+    match sessions.number("SELECT sum(n) FROM parent")? {
+        212 => Ok(()),
+        sum => Err(format!("SIM1: the sum is {sum}, and not 212")),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use isochrone_sim::script::round_trips::{
     Cost, ROUND_TRIP, Statement, external_commit, lock_of_a_changed_row, measure, of_sql,
 };
-use isochrone_sim::script::row_by_row;
+use isochrone_sim::script::{row_by_row, shared_snapshots};
 
 #[test]
 fn one_quorum_round_for_every_commit() {
@@ -96,19 +96,40 @@ fn a_statement_of_many_rows_takes_few_round_trips() {
     }
 }
 
-/// LA4. The first rows of a loop go one by one.
+/// LA4 to LA6. The first rows of a loop go one by one.
 #[test]
-fn triggers_and_loops_take_few_round_trips_above_read_committed() {
+fn triggers_and_loops_take_few_round_trips() {
     let statements = [
         "INSERT INTO booking SELECT * FROM child",
         "DO $$ BEGIN FOR i IN 1..2000 LOOP PERFORM FROM parent WHERE id = i FOR UPDATE; END LOOP; END $$",
         "DO $$ BEGIN FOR i IN 1..2000 LOOP INSERT INTO child VALUES (-i, i * 7919 % 2000 + 1); END LOOP; END $$",
         "DO $$ DECLARE c record; BEGIN FOR c IN TABLE child LOOP PERFORM name FROM parent WHERE id = c.parent; END LOOP; END $$",
     ];
-    for level in ["SERIALIZABLE", "REPEATABLE READ"] {
+    for level in ["SERIALIZABLE", "REPEATABLE READ", "READ COMMITTED"] {
         let trips = row_by_row::round_trips(1, level, &statements).unwrap();
         assert!(trips.iter().all(|trips| *trips < row_by_row::ROWS / 10), "{level}: {trips:?}");
     }
+}
+
+#[test]
+fn a_loop_at_read_committed_sees_what_the_last_holder_of_its_lock_wrote() {
+    shared_snapshots::loop_behind_a_mutex::<false>(1).unwrap();
+    shared_snapshots::loop_behind_a_mutex::<true>(1).unwrap();
+}
+
+#[test]
+fn a_loop_at_read_committed_waits_for_writers_and_gets_no_error() {
+    shared_snapshots::loop_behind_writers(1).unwrap();
+}
+
+#[test]
+fn a_loop_at_read_committed_holds_exactly_its_locks() {
+    shared_snapshots::locks_after_a_loop(1).unwrap();
+}
+
+#[test]
+fn a_polling_loop_sees_a_commit() {
+    shared_snapshots::polling_loop(1).unwrap();
 }
 
 #[test]

@@ -101,7 +101,8 @@ impl Txn {
         let Some(first) = changed.first() else { return Ok(()) };
         // COMMIT would fail too, only later.
         self.locks.contended = Some(first.clone());
-        let spans = Vec::from_iter(changed.iter().map(|key| ReadSpan { range: KeyRange::point(key), seen: ts }));
+        let spans =
+            Vec::from_iter(changed.iter().map(|key| ReadSpan { range: KeyRange::point(key), seen: ts }));
         self.cx.coordinator.validate(self.cx.id, spans, self.cx.present().0).await.map_err(not_committed)
     }
 }
@@ -119,7 +120,8 @@ impl Context {
         while let Some(first) = keys.first() {
             let shard = client.route_key(first);
             let count = keys.iter().take(KEYS_MAX).take_while(|key| shard.contains(key)).count().max(1);
-            let mut granted = client.lock_many(self.id, &keys[..count], mode, ts, false).await.unwrap_or_default();
+            let mut granted =
+                client.lock_many(self.id, &keys[..count], mode, ts, false).await.unwrap_or_default();
             if granted.is_empty() {
                 let lock = |wait: Duration| client.lock(self.id, first, mode, ts, wait);
                 granted.push(self.coordinator.lock_attempts(wait_max, lock).await.map_err(not_committed)?);

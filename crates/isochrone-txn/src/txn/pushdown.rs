@@ -44,7 +44,8 @@ impl Txn {
         if !self.check_computed(covered, computed.newest).await.map_err(|e| self.fail(e))? {
             return Ok(false);
         }
-        self.sharing.note_read(&self.cx, (&covered.start[..], who.ts), computed.rows as usize, || covered.clone());
+        self.sharing
+            .note_read(&self.cx, (&covered.start[..], who.ts), computed.rows as usize, || covered.clone());
         if self.tracks_reads() {
             self.reads.scanned(computed.rows as usize, &covered.start);
             self.reads.columns_of_span(covered.clone(), computed.rows as usize, self.snapshot.ts(), columns);

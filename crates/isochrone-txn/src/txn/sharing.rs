@@ -268,7 +268,9 @@ impl Txn {
         let who = self.shared_reader().ok_or_else(|| Error::Internal("no snapshot is shared".into()))?;
         self.sharing.note_read(&self.cx, (key, who.ts), 0, || KeyRange::point(key));
         let seen = match self.batches.get(&self.cx, who, key).await {
-            Some(seen) if !seen.as_ref().is_some_and(|seen| who.columns.is_missing_from(key, &seen.value)) => {
+            Some(seen)
+                if !seen.as_ref().is_some_and(|seen| who.columns.is_missing_from(key, &seen.value)) =>
+            {
                 seen
             }
             _ => {

@@ -7,8 +7,8 @@ use isochrone_base::keyspace::index_prefix;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp};
 use isochrone_env::fake::MemDisk;
 use isochrone_kv::{
-    BoxFuture, Claim, Error, Gateway, KvStore, Lock, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TempSpace, Told, TxnInfo, WalRow,
-    counter_value,
+    BoxFuture, Claim, Error, Gateway, KvStore, Lock, LockRow, NodeInfo, ReplicaInfo, ShardInfo, TempSpace,
+    Told, TxnInfo, WalRow, counter_value,
 };
 use isochrone_txn::retry::retry;
 use isochrone_txn::{Config, NodeServices, Staging, Store};

@@ -66,7 +66,13 @@ impl Deferring {
 impl Session {
     /// An attempt begins. `is_fresh`: its portal has not run before. `is_first`: neither has anything else in its
     /// transaction.
-    pub(crate) fn begin_deferral(&mut self, prepared: &Prepared, attempt: u32, is_fresh: bool, is_first: bool) {
+    pub(crate) fn begin_deferral(
+        &mut self,
+        prepared: &Prepared,
+        attempt: u32,
+        is_fresh: bool,
+        is_first: bool,
+    ) {
         self.nesting.deferring = Deferring { is_first_attempt: attempt == 0, ..Deferring::default() };
         let may_call = match &prepared.plan {
             Some(reference) => reference.plan.calls,

@@ -10,7 +10,7 @@
 //!
 //! Invariants
 //!   NE2  Each statement of a volatile routine takes a snapshot as a client's statement does, and sees all that
-//!        its transaction has written.
+//!        its transaction has written. Those of a long loop may share one ([`super::deferral`]).
 //!   NE4  The statements of a stable or immutable routine see what the calling statement saw when it began.
 //!   NE5  When a routine returns or fails, the calling statement has its snapshot again.
 
