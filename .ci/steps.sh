@@ -86,6 +86,8 @@ table() {
   done
   row regrouping 30 binary simulate --seed "$seed" --seeds 1000000 --clients 1 --pause 300 \
     --faults all,regroup=200,move=2000,resize=1000,merge=200,split=200 --cpu-seconds $((300 * factor))
+  row rewriting 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 40 --workload rewrites \
+    --cpu-seconds $((120 * factor))
   row bug-bank 90 binary simulate --bug all
   row embedded 30 nothing cargo clippy --locked -p isochrone-embedded -- -D warnings
   row arm64 180 nothing .ci/platforms arm64

@@ -14,7 +14,7 @@
 //! what is durable, and everything is looked at.
 //!
 //! Checks, beside T1 to T13 of the commit protocol, CH1 to CH7 of [`isochrone_check`], ET1 to ET3 of
-//! [`isochrone_etcd`] and TP1 to TP6 of [`isochrone_topics`]
+//! [`isochrone_etcd`], TP1 to TP6 of [`isochrone_topics`] and OR1 to OR4 of [`isochrone_ddl::bulk::online`]
 //!   SIM0   Nobody sees an error that cannot happen.
 //!   SIM1   At every snapshot the total of all balances is what it was (atomicity; T1).
 //!   SIM2   At the end every transfer that was acknowledged is in the ledger (T2), and every balance is the sum of the

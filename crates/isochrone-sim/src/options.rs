@@ -321,6 +321,8 @@ pub enum Workload {
     Advisory,
     /// Counters are changed beside large columns.
     Documents,
+    /// A table's key and types change with `ALTER TABLE .. CONCURRENTLY`, beside writers.
+    Rewrites,
 }
 
 impl Workload {
@@ -338,6 +340,7 @@ impl Workload {
         (Workload::Indexes, "indexes"),
         (Workload::Advisory, "advisory"),
         (Workload::Documents, "documents"),
+        (Workload::Rewrites, "rewrites"),
     ];
 
     /// Its name on the command line.
@@ -596,16 +599,8 @@ impl Options {
         let random = SplitMix64::split(seed, "options");
         let mut options = Options { nodes, seconds, ..Options::quiet(seed) };
         let picked = Workload::ALL.iter().map(|(w, _)| *w).filter(|w| match w {
-            Workload::Log
-            | Workload::Sequence
-            | Workload::Catalog
-            | Workload::Bookings
-            | Workload::Keys
-            | Workload::Topics
-            | Workload::Advisory
-            | Workload::Documents
-            | Workload::Indexes => SplitMix64::split(seed, w.name()).below(3) == 0,
-            _ => random.below(2) == 0,
+            Workload::Bank | Workload::Append | Workload::Register => random.below(2) == 0,
+            _ => SplitMix64::split(seed, w.name()).below(3) == 0,
         });
         options.workloads = picked.filter(|w| wanted.workloads.contains(w)).collect();
         if options.workloads.is_empty() || wanted.exactly || wanted.every_workload {

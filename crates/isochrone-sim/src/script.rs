@@ -47,6 +47,7 @@ pub mod reclaims;
 pub mod registers;
 pub mod regrouping;
 pub mod repairs;
+pub mod rewrites;
 pub mod round_trips;
 pub mod row_by_row;
 pub mod sequences;

@@ -59,6 +59,8 @@ pub enum Scenario {
     Sums,
     /// Indexes are built and dropped while their rows change, and leaders move and die.
     IndexBuilds,
+    /// A table is rewritten beside its writers, while nodes die and are cut off.
+    Rewrites,
     /// Transactions read one column of a few rows and write another, while leaders move.
     Columns,
     /// Counters change beside large columns, and old versions are collected.
@@ -78,7 +80,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    pub(super) const ALL: [Scenario; 33] = [
+    pub(super) const ALL: [Scenario; 34] = [
         Scenario::Documents,
         Scenario::Cluster,
         Scenario::Contention,
@@ -106,6 +108,7 @@ impl Scenario {
         Scenario::Quiet,
         Scenario::Sums,
         Scenario::IndexBuilds,
+        Scenario::Rewrites,
         Scenario::Columns,
         Scenario::SmallLimits,
         Scenario::Restarts,
@@ -177,6 +180,20 @@ impl Scenario {
                     (Fault::Transfer, 2_000),
                     (Fault::Split, 2_000),
                     (Fault::Kill, 20_000),
+                    (Fault::Drift, 1),
+                ]),
+                ..cluster
+            },
+            Scenario::Rewrites => Options {
+                pause_us_max: 50_000,
+                workloads: BTreeSet::from([Workload::Rewrites]),
+                faults: with(&[
+                    (Fault::Delay, 10),
+                    (Fault::CallAgain, 100),
+                    (Fault::Transfer, 2_000),
+                    (Fault::Split, 2_000),
+                    (Fault::Isolate, 20_000),
+                    (Fault::Kill, 10_000),
                     (Fault::Drift, 1),
                 ]),
                 ..cluster

@@ -6,7 +6,7 @@ use isochrone_base::version::NEWEST;
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
     exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
-    past, queues, races, reclaims, repairs, row_by_row, sequences, sessions, shared_snapshots, slots, topics,
+    past, queues, races, reclaims, repairs, rewrites, row_by_row, sequences, sessions, shared_snapshots, slots, topics,
     upgrades, write_skew,
 };
 
@@ -213,6 +213,8 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("sweep-trusts-its-first-catalog", cleanup::commit_during_a_sweep),
     ("sweep-misses-a-short-lease", cleanup::lease_between_two_polls),
     ("sweep-ignores-history", cleanup::drop_without_a_record),
+    ("rewrite-skips-its-last-round", rewrites::takeover_beside_a_writer),
+    ("rewrite-ignores-its-record", rewrites::cancel_before_the_switch),
     ("drop-writes-no-intent", cleanup::death_after_a_drop),
     ("declined-edit-leaves-no-record", edits::copy_of_a_declined_edit),
     ("lock-trusted", concurrency::snapshot_moves_after_a_lost_lock),

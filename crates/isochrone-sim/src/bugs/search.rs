@@ -49,6 +49,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("pushed-answered-early", Scenario::EagerRecovery),
     ("backfill-overwrites", Scenario::IndexBuilds),
     ("unique-build-not-counted", Scenario::IndexBuilds),
+    ("rewrite-skips-its-last-round", Scenario::Rewrites),
     ("answered-before-applied", Scenario::Keys),
     ("deletion-shown-early", Scenario::Keys),
     ("read-before-its-head", Scenario::Keys),

@@ -19,15 +19,15 @@ use crate::time::sleep;
 use crate::workload::sql::Client;
 
 /// The gateway that loads or drops.
-const WRITER: NodeId = NodeId(1);
+pub(super) const WRITER: NodeId = NodeId(1);
 /// It leads the shards, and sweeps.
-const SWEEPER: NodeId = NodeId(2);
+pub(super) const SWEEPER: NodeId = NodeId(2);
 /// A rewrite of so many rows is written in bulk.
 const BULK_ROWS: usize = 5_000;
 const REWRITE: &str = "ALTER TABLE t ALTER n TYPE int8";
 
 /// A cluster whose table `t` has so many rows.
-fn open(seed: u64, rows: usize) -> Result<Stage, String> {
+pub(super) fn open(seed: u64, rows: usize) -> Result<Stage, String> {
     let mut stage = Stage::open(seed, false, [0; 3])?;
     stage.place(&[(store::version_key(), SWEEPER), (keyspace::first_user_key(), SWEEPER)])?;
     on(&mut stage, WRITER, move |db| async move {
@@ -38,11 +38,11 @@ fn open(seed: u64, rows: usize) -> Result<Stage, String> {
     Ok(stage)
 }
 
-fn frontend(stage: &Stage, node: NodeId) -> Result<Arc<Frontend>, String> {
+pub(super) fn frontend(stage: &Stage, node: NodeId) -> Result<Arc<Frontend>, String> {
     Ok(stage.fleet.life(node).ok_or("a node is down")?.gateway()?.database.clone())
 }
 
-fn on<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
+pub(super) fn on<T: Send + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
     stage: &mut Stage,
     node: NodeId,
     work: impl FnOnce(Arc<Frontend>) -> F,
@@ -67,12 +67,12 @@ fn commit(stage: &mut Stage, mut client: Client) -> Result<(), String> {
     on(stage, WRITER, |_| async move { client.run("COMMIT", &[]).await.map(drop) })
 }
 
-fn sweep(stage: &mut Stage) -> Result<Option<Timestamp>, String> {
+pub(super) fn sweep(stage: &mut Stage) -> Result<Option<Timestamp>, String> {
     on(stage, SWEEPER, |db| async move { cleanup::sweep(&db).await })
 }
 
 /// Fails unless so many indexes of SQL tables have keys, primary ones included.
-fn expect_indexes(stage: &mut Stage, invariant: &str, wanted: usize) -> Result<(), String> {
+pub(super) fn expect_indexes(stage: &mut Stage, invariant: &str, wanted: usize) -> Result<(), String> {
     let found = on(stage, SWEEPER, |db| async move {
         let (mut txn, mut found) = (db.store().begin(TxnOptions::default()), BTreeSet::new());
         let mut rest = Some(KeyRange::new(keyspace::first_user_key(), keyspace::table_prefix(ACCOUNT_TABLE)));

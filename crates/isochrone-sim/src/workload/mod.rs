@@ -17,6 +17,7 @@ mod keys;
 mod log;
 mod outbox;
 mod register;
+mod rewrites;
 pub(crate) mod sequence;
 pub(crate) mod split;
 pub(crate) mod sql;
@@ -65,6 +66,7 @@ pub(crate) struct Books {
     advisory: advisory::Book,
     indexes: indexes::Book,
     documents: documents::Book,
+    rewrites: rewrites::Book,
     /// How many workloads are set up, in the order of [`Workload::ALL`]; the user's own comes last.
     set_up: AtomicUsize,
 }
@@ -105,6 +107,7 @@ impl Books {
             advisory: advisory::Book::default(),
             indexes: indexes::Book::default(),
             documents: documents::Book::default(),
+            rewrites: rewrites::Book::default(),
             set_up: AtomicUsize::new(0),
         }
     }
@@ -129,6 +132,7 @@ impl Books {
         sum += self.advisory.counts();
         sum += *self.indexes.counts();
         sum += *self.documents.counts();
+        sum += *self.rewrites.counts();
         sum
     }
 }
@@ -231,6 +235,7 @@ pub(crate) async fn load(world: &Arc<World>, node: &Arc<Gateway>, life: u64) -> 
                 }
             }
             Workload::Documents => tasks.push(Box::pin(documents::client(world.clone(), node.clone(), life))),
+            Workload::Rewrites => tasks.push(Box::pin(rewrites::clients(world.clone(), node.clone(), life))),
             Workload::Advisory => {
                 for id in 0..world.options.clients {
                     tasks.push(Box::pin(advisory::client(world.clone(), node.clone(), life, id)));
@@ -339,6 +344,7 @@ async fn set_up_all(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found
                 Workload::Catalog => catalog::set_up(node).await?,
                 Workload::Bookings => bookings::set_up(world, node).await?,
                 Workload::Documents => documents::set_up(node).await?,
+                Workload::Rewrites => rewrites::set_up(world, node).await?,
                 Workload::Indexes => indexes::set_up(node).await?,
                 Workload::Advisory | Workload::Keys | Workload::Topics => {}
                 Workload::Sequence => sequence::set_up(node).await?,
@@ -395,6 +401,10 @@ pub(crate) async fn settle(
         at("publishes to a topic");
         topics::settle(world, node).await?;
     }
+    if is_there(world, Workload::Rewrites) {
+        at("finishes the rewrites of tables");
+        rewrites::finish_jobs(node).await;
+    }
     if world.options.rate(Fault::Guests) > 0 {
         at("writes what guests wrote");
         guests::touch_all(node).await?;
@@ -443,6 +453,9 @@ pub(crate) async fn last_checks(world: &Arc<World>, node: &Arc<Gateway>) -> Resu
     }
     if is_there(world, Workload::Documents) {
         documents::check(world, node).await?;
+    }
+    if is_there(world, Workload::Rewrites) {
+        rewrites::last_checks(world, node).await?;
     }
     if is_there(world, Workload::Catalog) {
         catalog::check(world, node).await?;

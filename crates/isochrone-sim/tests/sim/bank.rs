@@ -144,6 +144,15 @@ fn indexes_are_built_beside_writers() {
     }
 }
 
+/// OR1, OR2, OR4. Even seeds have a partitioned table.
+#[test]
+fn tables_are_rewritten_beside_writers() {
+    for seed in 1..=seeds(2) {
+        let report = run(Scenario::Rewrites.options(seed)).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.committed > 20, "{report:?}");
+    }
+}
+
 /// R45: validation by column admits no write skew and no lost update.
 #[test]
 fn columns_are_validated_under_faults() {
