@@ -3,9 +3,10 @@
 
     ISOCHRONE_BIN=target/release/isochrone compat/failures/rewrite.py --rows 1000000
 
-The rounds kill no node, another node, and the node that runs the statement. A last round changes a key that
-a foreign key refers to. No writer at a healthy node may see an error, no acknowledged write may be lost, and
-no write may take over a second unless it overlaps a failover. Needs psycopg.
+The rounds kill no node, another node, and the node that runs the statement, whose job must be taken over. A
+last round changes a key that a foreign key refers to. No writer at a healthy node may see an error, no
+acknowledged write may be lost, and no write may take over a second unless it overlaps a failover.
+Needs psycopg.
 """
 
 import argparse
@@ -30,6 +31,7 @@ LOAD_ROWS = 50_000  # Of one statement.
 FAILOVER_SECONDS = 15  # After a kill, the other nodes may wait this long for the victim's lease.
 ALTER = "ALTER TABLE t ALTER id TYPE bigint CONCURRENTLY"
 KEY_TYPE = "SELECT atttypid::regtype::text FROM pg_attribute WHERE attrelid = 't'::regclass AND attnum = 1"
+LAST_JOB = "SELECT state, error FROM isochrone.jobs WHERE kind = 'rewrite' ORDER BY started_at DESC LIMIT 1"
 
 Connection: TypeAlias = psycopg.Connection[Any]
 Fault = Literal["no kill", "another node is killed", "its own node is killed", "a foreign key"]
@@ -116,6 +118,13 @@ def alter(cluster: Cluster, node: int) -> None:
         session.execute(ALTER)
 
 
+def await_takeover(cluster: Cluster) -> None:
+    with connect(cluster, 1) as session:
+        until("the job ends", lambda: session.execute(LAST_JOB).fetchall()[0][0] != "running", seconds=600)
+        job = session.execute(LAST_JOB).fetchall()
+    check("  the job is taken over", job == [("succeeded", None)], job)
+
+
 def check_rows(session: Connection, writers: list[Writer]) -> None:
     in_doubt = {key for writer in writers for key in writer.in_doubt}
     expected = sorted(row for writer in writers for row in writer.values.items())
@@ -145,7 +154,7 @@ def run_round(cluster: Cluster, fault: Fault, options: argparse.Namespace, kill_
                 cluster.kill(VICTIM)
             if fault == "its own node is killed":
                 require("the statement ends with its node", statement.exception())
-                alter(cluster, 1)
+                await_takeover(cluster)
             else:
                 statement.result()
             seconds = time.monotonic() - began
