@@ -6,8 +6,8 @@ use isochrone_base::version::NEWEST;
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
     exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
-    past, queues, races, reclaims, repairs, rewrites, row_by_row, sequences, sessions, shared_snapshots, slots, topics,
-    upgrades, write_skew,
+    past, queues, races, reclaims, repairs, rewrites, row_by_row, sequences, sessions, shared_snapshots,
+    slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.

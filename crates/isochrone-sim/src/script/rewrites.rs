@@ -92,7 +92,9 @@ pub fn takeover_beside_a_writer(seed: u64) -> Result<(), String> {
     }
     let sum = number(&mut stage, "SELECT sum(n)::int8 FROM t".into())?;
     if failure.is_some() || sum != 2 * SUM {
-        return Err(format!("OR4: a job that was taken over leaves the sum {sum}, and the error {failure:?}"));
+        return Err(format!(
+            "OR4: a job that was taken over leaves the sum {sum}, and the error {failure:?}"
+        ));
     }
     sweep(&mut stage)?;
     // The old rows are kept for reads of the past.

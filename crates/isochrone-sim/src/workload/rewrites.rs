@@ -161,11 +161,13 @@ async fn rewriter(world: &World, node: &Gateway, random: SplitMix64) -> Result<(
         let Ok(mut client) = Client::connect(&node.database).await else { continue };
         // Two jobs spoil each other's copies, so they overlap only by chance.
         let Ok(jobs) = Record::all(&**node.database.store()).await else { continue };
-        if jobs.iter().any(Record::runs) || client.run("SELECT FROM pallets_twin LIMIT 1", &[]).await.is_err() {
+        if jobs.iter().any(Record::runs) || client.run("SELECT FROM pallets_twin LIMIT 1", &[]).await.is_err()
+        {
             continue;
         }
         let action = ACTIONS[random.below(ACTIONS.len() as u64) as usize];
-        let alter = format!("ALTER TABLE pallets {action}, ALTER rewrites TYPE int8 USING rewrites + 1 CONCURRENTLY");
+        let alter =
+            format!("ALTER TABLE pallets {action}, ALTER rewrites TYPE int8 USING rewrites + 1 CONCURRENTLY");
         // Half of them wait out the locks of a node that has died.
         if random.below(2) == 0 && client.run("RESET lock_timeout", &[]).await.is_err() {
             continue;
@@ -185,6 +187,8 @@ async fn rewriter(world: &World, node: &Gateway, random: SplitMix64) -> Result<(
 fn judge(error: &Error) -> Result<Heard, Found> {
     match error.sqlstate.code() {
         "23505" | "XX000" => Err(Found::new("OR1", error.to_string())),
+        // Another job was stored after the client had looked.
+        "55006" => Ok(Heard::Aborted),
         _ => heard(error),
     }
 }
@@ -212,7 +216,10 @@ pub(crate) async fn last_checks(world: &World, node: &Gateway) -> Result<(), Fou
     let book = &world.books.rewrites;
     let told = book.certain.load(Relaxed)..=book.possible.load(Relaxed);
     if !told.contains(&succeeded) {
-        return Err(Found::new("OR4", format!("{succeeded} jobs have succeeded, and clients heard of {told:?}")));
+        return Err(Found::new(
+            "OR4",
+            format!("{succeeded} jobs have succeeded, and clients heard of {told:?}"),
+        ));
     }
     loop {
         match check_tables(world, node, succeeded).await {
@@ -227,7 +234,8 @@ pub(crate) async fn last_checks(world: &World, node: &Gateway) -> Result<(), Fou
 async fn check_tables(world: &World, node: &Gateway, succeeded: i64) -> Result<Result<(), Found>, Error> {
     let mut client = Client::connect(&node.database).await?;
     let audited = audit(world, &mut client).await?;
-    let faults = client.run("SELECT * FROM isochrone.index_faults WHERE table_name LIKE 'pallets%'", &[]).await?;
+    let faults =
+        client.run("SELECT * FROM isochrone.index_faults WHERE table_name LIKE 'pallets%'", &[]).await?;
     let counter = client.run("SELECT rewrites FROM pallets WHERE id = -1", &[]).await?.concat();
     Ok(audited.and_then(|()| match counter.first().map(int).transpose()? {
         _ if !faults.is_empty() => Err(Found::new("OR1", format!("a rewritten table has {faults:?}"))),

@@ -293,6 +293,7 @@ async fn take_over_after(change: &str) -> (Client, Vec<Arc<Frontend>>) {
 async fn a_job_outlives_its_session_with_its_role_and_settings() {
     let (mut root, nodes) = take_over_after("alter role alice set timezone = 'CET'").await;
     assert_eq!(root.rows("select at, count(*) from s.t group by 1").await, ["2001-01-02 15:00:00+00|5000"]);
+    root.ok("grant select on isochrone.jobs to public").await;
     for (user, shown) in [("alice", "succeeded|t"), ("bob", "succeeded|f")] {
         let mut client = Client::login(&nodes[2], user, "isochrone").await;
         assert_eq!(client.rows("select state, description <> '' from isochrone.jobs").await, [shown]);

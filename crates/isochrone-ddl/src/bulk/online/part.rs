@@ -85,7 +85,7 @@ impl Part {
         self.conversion.apply(self.old_rows.decode(key, value)?)
     }
 
-    /// Notes that a row comes or goes, with its index entries. It is at position `at` among those of its step.
+    /// Notes that a row comes or goes, with its index entries. `at` is its position in its step.
     pub fn note_row(
         &self,
         (at, row): (usize, &[Datum]),

@@ -238,7 +238,9 @@ impl Record {
             return None;
         }
         let [message, detail, hint] = self.error.clone();
-        let mut error = Error::new(SqlState::from_code(&self.sqlstate).unwrap_or(SqlState("XX000")), message);
+        // The table of codes lacks that of a snapshot that is too old.
+        let unlisted = SqlState(if self.sqlstate == "72000" { "72000" } else { "XX000" });
+        let mut error = Error::new(SqlState::from_code(&self.sqlstate).unwrap_or(unlisted), message);
         error.detail = Some(detail).filter(|text| !text.is_empty());
         error.hint = Some(hint).filter(|text| !text.is_empty());
         Some(error)
@@ -344,5 +346,13 @@ mod tests {
         let row = record.encode();
         assert!(Record::decode(row.slice(..row.len() - 1)).is_err());
         assert_eq!(Record::decode(row).unwrap(), record);
+    }
+
+    #[test]
+    fn a_stored_error_keeps_its_code() {
+        for code in ["23505", "72000"] {
+            let record = Record { sqlstate: code.into(), ..Record::default() };
+            assert_eq!(record.failure().unwrap().sqlstate.code(), code);
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! The shadow table of an online rewrite: a copy under reserved table ids, which follows the global log. It has
-//! a [`Part`] for each table of a hierarchy that is rewritten, and all of them are at the same timestamp.
+//! The shadow table of an online rewrite: a copy under reserved table ids, which follows the global log.
+//! It has a [`Part`] for each table of a hierarchy that is rewritten. All parts are at the same timestamp.
 //!
 //! It moves from one committed state of the table to a later one (OR1), so a duplicate key in it is one that
 //! the table really had. A step whose outcome is unknown could still write later, so it ends the copy.

@@ -49,7 +49,7 @@ impl JobKind for Rewrites {
     }
 }
 
-/// A session with the job's roles and settings, and no defaults of its own. The statement checks its privileges.
+/// A session with the job's roles and settings, and no defaults. The statement checks its privileges.
 fn open(frontend: &Arc<Frontend>, record: &Record) -> Result<(Session, Statement), Error> {
     let dropped = |state, what| Error::new(state, format!("the {what} of the job was dropped"));
     let name = frontend.database_name(record.database);
