@@ -71,7 +71,9 @@ pub(crate) async fn add_parent(ctx: &mut DdlContext<'_>, child: &Table, name: &N
     ctx.check_persistence(&parent, ctx.is_temporary(child.oid))?;
     ctx.reserve_parent(parent.oid).await?;
     ctx.share_parent(parent.oid).await?;
-    ctx.lock_subtree(child.oid, Mode::AccessExclusive).await?;
+    ctx.lock(child.oid).await?;
+    // Its descendants stay in use, but gain no children that could close a circle.
+    ctx.lock_subtree(child.oid, Mode::ShareUpdateExclusive).await?;
     ctx.check_new_parent(child, &parent)?;
     check_fit(ctx, child, &parent)?;
     ctx.edit_table(child.oid, |next| next.inheritance.parents.push(parent.oid))
