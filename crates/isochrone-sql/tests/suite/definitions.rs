@@ -75,6 +75,28 @@ async fn copy_checks_exclusion_constraints() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn expressions_of_a_column_with_a_new_type() {
+    replay("definitions/retyped", "read committed").await;
+}
+
+/// PostgreSQL refuses all of these changes (ADR 111).
+#[tokio::test]
+async fn a_string_takes_the_new_type_if_it_keeps_its_meaning() {
+    let mut c = Client::new(&database()).await;
+    c.ok("set timezone = 'UTC'; create type mood as enum ('sad', 'ok', 'glad');
+        create table t (m text default 'ok' check (m in ('sad', 'ok')), b text default 'false', at timestamp);
+        create unique index on t (b) where m <> 'sad' and at > '2020-01-01'")
+        .await;
+    c.ok("alter table t alter m type mood using m::mood, alter b type bool using b::bool,
+        alter at type timestamptz")
+        .await;
+    assert_eq!(c.rows("insert into t (at) values ('2020-01-02') returning m, b").await, ["ok|f"]);
+    c.ok("insert into t (m, at) values ('ok', '2020-01-01'), ('sad', '2020-01-02')").await;
+    assert!(c.run("insert into t (at) values ('2020-01-03')").await.contains("23505"));
+    assert!(c.run("insert into t (m) values ('glad')").await.contains("23514"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn system_columns() {
     replay("definitions/system_columns", "serializable").await;
 }

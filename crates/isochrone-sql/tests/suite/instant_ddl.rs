@@ -1,7 +1,6 @@
 //! The forms of ALTER TABLE that change only the catalog, and the readers of the values that they leave.
 
 use super::definitions::replay;
-use super::table_locks::{Waiting, cluster};
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -9,11 +8,18 @@ async fn as_in_postgresql() {
     replay("definitions/instant", "read committed").await;
 }
 
-const TABLES: &str = "set timezone = 'UTC'; create domain label as text;
+/// Each form of ALTER TABLE with its locks, and the tables that it rewrites.
+#[tokio::test(start_paused = true)]
+async fn locks_as_in_postgresql() {
+    replay("definitions/lock_modes", "read committed").await;
+}
+
+const TABLES: &str = "set timezone = 'UTC'; create extension citext; create domain label as text;
     create table shop (id int primary key);
     create table t (k int primary key, price numeric(8, 2) unique check (price > 0), at timestamp(3),
         net cidr, name varchar(9), n int check (n is not null and k >= 0 and k < 9000),
-        kind text check (kind in ('a', 'b')));
+        kind text check (kind in ('a', 'b')), code varchar(9), note text, ref int);
+    create table base (k int);
     create index on t (at) where net is not null; create index on t (lower(name));
     create table ranges (like t) partition by range (k); create table lists (like t) partition by list (kind);
     create table pairs (like t) partition by range (k, n);
@@ -40,6 +46,17 @@ async fn the_requests_do_not_grow_with_the_rows() {
         ("alter table lists attach partition t for values in ('a', 'b', null)", false),
         ("alter table pairs attach partition t for values from (-1, 5) to (9000, 5)", false),
         ("create table early partition of log for values from (-9) to (0)", false),
+        ("alter table t alter code type citext, alter note type bpchar, alter ref type oid", false),
+        ("alter table t inherit base", false),
+        ("alter table t add check (k > 0) not valid, add foreign key (ref) references shop not valid", false),
+        ("alter table t drop note, drop constraint t_price_key, alter n set default 1", false),
+        ("alter table t alter k add generated always as identity, replica identity full", false),
+        ("alter table t set (fillfactor = 50), alter note set storage main, cluster on t_pkey", false),
+        ("alter table t enable row level security, disable trigger all, set logged", false),
+        ("alter table t rename note to remark", false),
+        ("alter table log detach partition rest", false),
+        ("alter table t alter note type citext", true),
+        ("alter table t add check (k > 0)", true),
         ("alter table t alter name set not null", true),
         ("alter table lists attach partition t for values in ('a', 'b')", true),
     ];
@@ -113,23 +130,11 @@ async fn relabeling_waits_for_the_end_of_an_upgrade() {
     assert_ne!(c.rows("select pg_relation_filenode('t')").await, before);
 }
 
-#[tokio::test(start_paused = true)]
-async fn others_pass_while_a_parent_waits_for_its_new_child() {
-    let setup = "create table t (k int) partition by list (k);
-        create table one partition of t for values in (1);
-        create table base (k int); create table spare (k int); insert into spare values (2)";
-    for (parent, change) in [
-        ("t", "alter table t attach partition spare for values in (2)"),
-        ("base", "alter table spare inherit base"),
-    ] {
-        let (_nodes, [mut a, b, mut c]) = cluster(setup).await;
-        a.ok(&format!("begin; table {parent}")).await;
-        let waiter = Waiting::on(b, change).await;
-        c.ok(&format!("set lock_timeout = '1s'; insert into {parent} values (1)")).await;
-        a.ok("commit").await;
-        assert_eq!(waiter.end().await.1.trim(), "ALTER TABLE");
-        assert_eq!(c.rows(&format!("select k from {parent} order by 1")).await, ["1", "2"]);
-    }
+#[tokio::test]
+async fn a_text_that_is_too_long_for_citext_stays_a_text() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create extension citext; create table t as select repeat('x', 1100000) x").await;
+    assert!(c.run("alter table t alter x type citext").await.contains("54000"));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod activity;
 mod admission;
 mod advisory;
 mod as_of;
+mod attach;
 mod bulk;
 mod catalog;
 mod catalog_updates;
