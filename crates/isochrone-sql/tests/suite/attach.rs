@@ -156,7 +156,8 @@ async fn a_write_to_a_new_child_conflicts_with_an_earlier_scan() {
         let (_nodes, [mut a, mut b, mut c]) = cluster(SETUP).await;
         a.ok(&format!("begin isolation level serializable; select count(*) from {parent}")).await;
         b.ok(change).await;
-        c.ok("begin isolation level serializable; table other; insert into spare values (3, 0); commit").await;
+        c.ok("begin isolation level serializable; table other; insert into spare values (3, 0); commit")
+            .await;
         let out = a.run("update other set v = 1; commit").await;
         assert!(out.contains("40001"), "{out}");
     }
