@@ -61,7 +61,7 @@ pub(super) struct Leaf {
 
 impl Leaf {
     /// The value that its predicates give an expression of its rows.
-    fn constant(&self, e: &Expr) -> Option<&Expr> {
+    pub fn constant(&self, e: &Expr) -> Option<&Expr> {
         let mut equalities = self.predicates.iter().filter_map(|p| p.equated(&self.cols));
         equalities.find(|(own, _)| own.is_same(e)).map(|(_, value)| value)
     }

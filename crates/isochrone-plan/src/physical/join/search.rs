@@ -381,9 +381,12 @@ impl<'s, 'p, 'a> Search<'s, 'p, 'a> {
         };
         if !self.reruns.contains_key(&key) {
             let on = Vec::from_iter(self.graph.on(outer.set, n).into_iter().cloned());
+            // An outer row cannot narrow a key that has one value already.
+            let is_settled =
+                |p: &Expr| p.equated(&leaf.cols).is_some_and(|(own, _)| leaf.constant(own).is_some());
             let rel = match is_only_way {
                 true => Some(rel.clone()),
-                false if on.is_empty() || on.iter().any(Expr::is_volatile) => None,
+                false if on.iter().all(is_settled) || on.iter().any(Expr::is_volatile) => None,
                 false => self.planner.copy(rel),
             };
             let rel = rel
