@@ -240,10 +240,10 @@ impl Planner<'_, '_> {
         outers: &Outers,
     ) -> Result<Node, Error> {
         let binds = outers.binds(&left.cols)?;
-        let (cols, rows, cost) = (right.cols.clone(), right.rows, right.cost);
+        let (cols, rows, (cost, latency)) = (right.cols.clone(), right.rows, self.batched(&right));
         let mut node = self.over(left, |left| NodeOp::Lateral { kind, left, right: Box::new(right), binds });
         node.cols.extend(cols);
-        node.cost = node.cost + cost.plus(cost::OPEN).times(node.rows);
+        node.cost = node.cost + cost.plus(cost::OPEN).times(node.rows) + Cost::of(latency).blocking();
         node.rows = (node.rows * rows.min(10.0)).min(cost::ESTIMATE_MAX);
         Ok(node)
     }

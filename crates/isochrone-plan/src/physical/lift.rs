@@ -49,14 +49,18 @@ impl Planner<'_, '_> {
         if items.is_empty() {
             return Ok(node);
         }
-        let mut per_row = Cost::default();
+        let (mut per_row, mut latency) = (Cost::default(), 0.0);
         for item in &items {
             item.leaves(&mut |item| match item {
-                ApplyItem::Sub { sub, .. } => per_row = per_row + self.subs[*sub].node.cost.plus(cost::OPEN),
+                ApplyItem::Sub { sub, .. } => {
+                    let (each, shared) = self.batched(&self.subs[*sub].node);
+                    per_row = per_row + each.plus(cost::OPEN);
+                    latency += shared;
+                }
                 _ => per_row = per_row.plus(cost::OPEN / 2.0),
             });
         }
-        let cost = node.cost + per_row.times(node.rows);
+        let cost = node.cost + per_row.times(node.rows) + Cost::of(latency).blocking();
         Ok(Node { cols, cost, ..self.over(node, |input| NodeOp::Apply { input, items }) })
     }
 
