@@ -98,6 +98,9 @@ pub(crate) fn narrow(rel: &mut Rel, predicates: &mut Vec<Expr>, conditions: Vec<
             input: Box::new(std::mem::replace(left, Rel::One)),
             predicates: conditions.clone(),
         });
+        // Above the barrier they need no guard. They do when a locked row is tested again.
+        *rel = Rel::Filter { input, predicates: predicates.clone() };
+        return guard(conditions, predicates);
     }
     guard(conditions, predicates);
     *rel = Rel::Filter { input, predicates: predicates.clone() };
