@@ -24,7 +24,7 @@ use crate::physical::correlated::is_invariant;
 use crate::physical::goal::Goal;
 use crate::physical::lift::reserve;
 use crate::rel::{Rel, SetCall};
-use crate::rules::conditions::simplify;
+use crate::rules::conditions::{add_plain_parts, simplify};
 use crate::rules::push::substituted;
 use crate::rules::{outer_joins, subqueries};
 use crate::scalar::filter::{cheap_first, stop_at_null};
@@ -214,6 +214,9 @@ impl<'p, 'a> Planner<'p, 'a> {
         self.hoist_calls(&mut conditions)?;
         self.hoist_subqueries(&mut conditions)?;
         self.hoist_exclusions(&mut conditions)?;
+        if self.applies(Rule::SimplifyConditions) {
+            add_plain_parts(&mut conditions);
+        }
         Ok(conditions)
     }
 

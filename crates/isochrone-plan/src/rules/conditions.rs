@@ -133,6 +133,17 @@ pub(crate) fn implied(condition: &Expr, is_own: &dyn Fn(&Expr) -> bool) -> Optio
     }
 }
 
+/// `a OR (b AND EXISTS ..)` gives `a OR b`, which can use indexes and runs before the subquery.
+pub(crate) fn add_plain_parts(conditions: &mut Vec<Expr>) {
+    let is_plain = |e: &Expr| e.is_plain() && !e.is_row_constant();
+    let ors =
+        conditions.iter().filter(|p| matches!(p.kind, Kind::Or(_)) && p.has_subquery() && !p.is_volatile());
+    let mut parts = Vec::from_iter(ors.filter_map(|or| implied(or, &is_plain)));
+    // A tree that is planned again has them already.
+    parts.retain(|part| !conditions.contains(part));
+    conditions.append(&mut parts);
+}
+
 fn same(p: &Expr, q: &Expr) -> bool {
     p == q
         || matches!((&p.kind, &q.kind), (Kind::Compare(c, a), Kind::Compare(d, b))
