@@ -107,7 +107,10 @@ impl ResolvedFunction {
             return Ok(Datum::Null);
         }
         let bytes = args.iter().map(Datum::extent).fold(0, usize::saturating_add);
-        crate::work::admit(bytes, ctx.settings)?;
+        // A bound of an array, or a position in it, takes no copy. Loops ask for those in every round.
+        if bytes >= crate::work::LARGE_BYTES && !(self.result.is_integer() && matches!(args[0], Datum::Array(_))) {
+            crate::work::admit(bytes, ctx.settings)?;
+        }
         let mut result = (self.func)(args, ctx);
         // Values do not tell a function their exact types: a NULL tells none.
         if let Ok(Datum::Array(a)) = &mut result
