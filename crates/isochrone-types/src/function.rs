@@ -108,7 +108,9 @@ impl ResolvedFunction {
         }
         let bytes = args.iter().map(Datum::extent).fold(0, usize::saturating_add);
         // A bound of an array, or a position in it, takes no copy. Loops ask for those in every round.
-        if bytes >= crate::work::LARGE_BYTES && !(self.result.is_integer() && matches!(args[0], Datum::Array(_))) {
+        if bytes >= crate::work::LARGE_BYTES
+            && !(self.result.is_integer() && matches!(args[0], Datum::Array(_)))
+        {
             crate::work::admit(bytes, ctx.settings)?;
         }
         let mut result = (self.func)(args, ctx);

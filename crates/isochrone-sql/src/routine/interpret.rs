@@ -137,7 +137,7 @@ impl<'a> Frame<'a> {
         }
         match (self.call.routine.set, self.call.routine.plpgsql) {
             (true, _) => Ok(match c.members {
-                Some(members) => members.into_array(Type::Record),
+                Some(members) => members.into_array(Type::Record)?,
                 None => Datum::array(Type::Record, Vec::new()),
             }),
             (false, true) => c.result.map_or_else(|| self.result(None), Ok),

@@ -92,10 +92,9 @@ impl Array {
         }
     }
 
-    /// Stands for the rows of a store, which have one value each.
+    /// Stands for the rows of a store, which have one value each. The store pays for them.
     pub(crate) fn spilled(element: Type, rows: RowStore) -> Array {
-        let (bytes, spilled) = (rows.memory_bytes(), Some(Arc::new(AssertUnwindSafe(rows))));
-        Array { bytes, spilled, ..Array::new(element, Vec::new()) }
+        Array { spilled: Some(Arc::new(AssertUnwindSafe(rows))), ..Array::new(element, Vec::new()) }
     }
 
     /// Are its elements in a temporary file ([`RowStore::into_array`])? Then only [`Array::count`] and [`Array::nth`]

@@ -140,7 +140,12 @@ impl RowStore {
                 self.tail.shrink_to_fit();
                 (Values::Memory(std::mem::replace(&mut self.tail, next)), self.tail_bytes)
             }
-            Some(space) => self.write_tail(&space)?,
+            Some(space) => {
+                let tail = std::mem::take(&mut self.tail);
+                let written = self.write(&tail, self.tail_bytes, &space);
+                self.tail = tail;
+                written.inspect(|_| self.tail.clear())?
+            }
         };
         let rows = self.len - std::mem::replace(&mut self.tail_start, self.len);
         self.blocks.push_back(Block { end: self.len, rows, values, charged });
@@ -148,8 +153,8 @@ impl RowStore {
         Ok(())
     }
 
-    /// Moves the tail to the file. Gives the block's values, and the bytes that stay charged for it.
-    fn write_tail(&mut self, space: &Arc<TempSpace>) -> Result<(Values, usize)> {
+    /// Writes values for which so many bytes are `held`. Gives their block, and the bytes that stay charged for it.
+    fn write(&mut self, values: &[Datum], held: usize, space: &Arc<TempSpace>) -> Result<(Values, usize)> {
         if !self.has_spilled {
             self.memory.grow(CACHED_BLOCKS_MAX * BLOCK_BYTES)?;
             self.has_spilled = true;
@@ -158,12 +163,11 @@ impl RowStore {
             Some((file, _)) => file.clone(),
             None => space.create().map_err(kv_error)?,
         };
-        let (mut header, mut bytes) = (Header::default(), Vec::with_capacity(self.tail_bytes));
-        self.tail.iter().for_each(|value| header.encode(value, &mut bytes));
+        let (mut header, mut bytes) = (Header::default(), Vec::with_capacity(held));
+        values.iter().for_each(|value| header.encode(value, &mut bytes));
         let extent = file.append(&bytes).map_err(kv_error)?;
         let charged = size_of::<Block>() + header.memory_bytes();
-        self.memory.set(self.memory.held() - self.tail_bytes + charged)?;
-        self.tail.clear();
+        self.memory.set(self.memory.held() - held + charged)?;
         self.spilled += bytes.len() as u64;
         self.file = Some((file.clone(), extent.offset + u64::from(extent.bytes)));
         Ok((Values::File(file, extent, header), charged))
@@ -235,10 +239,17 @@ impl RowStore {
     }
 
     /// Its rows, which have one value each and were not released, as the elements of an array. That is a spilled
-    /// one ([`Array::is_spilled`]) unless all are in memory.
-    pub fn into_array(self, element: Type) -> Datum {
-        if self.has_spilled {
-            return Datum::Array(Arc::new(Array::spilled(element, self)));
+    /// one ([`Array::is_spilled`]) unless all are in memory. Then no block stays there: a sort may keep many such arrays.
+    pub fn into_array(mut self, element: Type) -> Result<Datum> {
+        if let Some(space) = self.space.clone().filter(|_| self.has_spilled) {
+            let mut blocks = std::mem::take(&mut self.blocks);
+            for block in &mut blocks {
+                if let Values::Memory(values) = &block.values {
+                    (block.values, block.charged) = self.write(values, block.charged, &space)?;
+                }
+            }
+            self.blocks = blocks;
+            return Ok(Datum::Array(Arc::new(Array::spilled(element, self))));
         }
         let mut items = Vec::with_capacity(self.len);
         for block in self.blocks {
@@ -247,7 +258,7 @@ impl RowStore {
             }
         }
         items.extend(self.tail);
-        Datum::array(element, items)
+        Ok(Datum::array(element, items))
     }
 
     /// Drops the rows from this one on, which is not released. They keep their space in the file.
@@ -381,7 +392,7 @@ mod tests {
         for (count, is_spilled) in [(0, false), (4_000, false), (90_000, true)] {
             let (mut store, _) = spilling(u64::MAX);
             (0..count).for_each(|n| store.push([Datum::Int4(n)]).unwrap());
-            let Datum::Array(array) = store.into_array(Type::Int4) else { panic!("no array") };
+            let Datum::Array(array) = store.into_array(Type::Int4).unwrap() else { panic!("no array") };
             assert_eq!((array.is_spilled(), array.count()), (is_spilled, count as usize));
             assert!((0..count).all(|n| array.nth(n as usize).unwrap() == Datum::Int4(n)));
         }

@@ -23,6 +23,8 @@ pub(super) struct Results {
     /// Bytes that are charged for the groups, and for the last batch.
     charged: usize,
     batch_bytes: usize,
+    /// A value of that batch holds a temporary file.
+    has_file: bool,
 }
 
 impl Results {
@@ -42,6 +44,7 @@ impl Results {
             arguments,
             charged: groups.charged,
             batch_bytes: 0,
+            has_file: false,
         })
     }
 
@@ -58,7 +61,9 @@ impl Results {
             return Ok(None);
         }
         let mut batch = Batch::empty(keys + aggregates.len());
+        self.has_file = false;
         while batch.len() < BATCH_ROWS
+            && !self.has_file
             && self.batch_bytes < BATCH_BYTES
             && let Some((at, Group { key: mut row, states, .. })) = self.groups.next()
         {
@@ -113,7 +118,9 @@ impl Results {
             (Some(fold), _) => folding.result(fold, a.args.len(), x).await?,
             (None, Some(mut values)) => {
                 x.note_spilled(values.take_spilled());
-                values.into_array(a.args[0].ty)
+                let array = values.into_array(a.args[0].ty)?;
+                self.has_file |= matches!(&array, Datum::Array(array) if array.is_spilled());
+                array
             }
             (None, None) => return state.finish(x.eval.settings),
         };
