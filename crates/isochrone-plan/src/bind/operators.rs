@@ -53,12 +53,13 @@ impl Binder<'_> {
     pub(super) fn binary_chain(&mut self, mut e: &ast::Expr) -> Result<Expr, Error> {
         let mut spine = Vec::new();
         while let ExprKind::Binary(left, op, right) = &e.kind {
-            spine.push((op, right));
+            spine.push((e, op, right));
             e = left;
         }
         let mut left = self.expr(e)?;
-        while let Some((op, right)) = spine.pop() {
+        while let Some((whole, op, right)) = spine.pop() {
             left = self.binary(left, op, right).map_err(|error| self.at(error, op.span))?;
+            self.note_widening(whole, &left);
             if let Some(ended @ Derived::Conflict { is_explicit: true, .. }) =
                 self.collations.operands.take_if(|operands| !operands.suits(left.ty))
             {

@@ -153,11 +153,17 @@ impl Printer<'_> {
         })
     }
 
-    /// An operand beside one of the same type. PostgreSQL has operators for integers of different widths.
-    fn side(&self, e: &Expr, other: &Expr, place: Place) -> Option<String> {
+    /// An operand beside one of the same type. PostgreSQL has operators for integers of different widths, and
+    /// compares dates and both kinds of timestamps with each other.
+    fn side(&self, e: &Expr, op: &str, other: &Expr, place: Place) -> Option<String> {
+        let is_moment = |ty: Type| matches!(ty, Type::Date | Type::Timestamp(_) | Type::Timestamptz(_));
+        let has_operator = |both: [Type; 2]| {
+            both.iter().all(|ty| ty.is_integer())
+                || both.into_iter().all(is_moment) && matches!(op, "=" | "<>" | "<" | "<=" | ">" | ">=")
+        };
         match &e.kind {
             Kind::Cast(inner, CastContext::Implicit)
-                if inner.ty.is_integer() && e.ty.is_integer() && other.ty == e.ty =>
+                if has_operator([inner.ty, e.ty]) && other.ty.same_base(e.ty) =>
             {
                 self.expr(inner, place)
             }
@@ -173,7 +179,7 @@ impl Printer<'_> {
             "*" | "/" | "%" => (Place::InProduct, Place::InProduct, Place::Operand),
             _ => (Place::InNot, Place::Operand, Place::Operand),
         };
-        Some((format!("{} {op} {}", self.side(left, right, before)?, self.side(right, left, after)?), own))
+        Some((format!("{} {op} {}", self.side(left, &op, right, before)?, self.side(right, &op, left, after)?), own))
     }
 
     /// IN and NOT IN. PostgreSQL compares `varchar` as `text`.
