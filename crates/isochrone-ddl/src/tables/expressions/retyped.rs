@@ -44,12 +44,12 @@ pub(crate) fn rebind(
     for check in &mut new.checks {
         if uses(old, &check.expr, at)? {
             let define = |sql: &str| ctx.define(Site::Row(&shared, Type::Bool), sql);
-            check.expr = define(&change.sql(&check.expr, Type::Bool, &|sql| define(sql).map(drop))?)?;
+            check.expr = define(&change.sql(&shared, (&check.expr, Type::Bool), &|sql| define(sql).map(drop))?)?;
         }
     }
     let for_index = |text: &str, ty: Type| {
         let test = |sql: &str| ctx.immutable(&shared, sql, Yields::Any(ty), "index expression").map(drop);
-        uses(old, text, at)?.then(|| change.sql(text, ty, &test)).transpose()
+        uses(old, text, at)?.then(|| change.sql(&shared, (text, ty), &test)).transpose()
     };
     new.indexes.iter_mut().try_for_each(|index| define_index(ctx, &shared, index, for_index))
 }
@@ -83,37 +83,47 @@ impl Retype<'_, '_> {
         )
     }
 
-    /// The SQL of a check or a part of an index: PostgreSQL's, unless only a looser one passes the test.
-    fn sql(&self, stored: &str, ty: Type, test: &dyn Fn(&str) -> Result<(), Error>) -> Result<String, Error> {
+    /// SQL over a table's row, bound without a search path.
+    fn stored(&self, table: &Arc<TableDescriptor>, sql: &str, ty: Type) -> Result<String, Error> {
+        Ok(definition::bind_new(&self.view, &self.settings, Site::Row(table, ty), sql)?.0.encode())
+    }
+
+    /// The SQL of a check or a part of an index, for the table `new`. It has PostgreSQL's meaning, unless only
+    /// a looser one passes the test.
+    fn sql(
+        &self,
+        new: &Arc<TableDescriptor>,
+        (stored, ty): (&str, Type),
+        test: &dyn Fn(&str) -> Result<(), Error>,
+    ) -> Result<String, Error> {
         let untyped = self.untyped(stored, ty)?;
         if self.old_type().same_base(self.to) {
             return Ok(untyped);
         }
-        let exact = match deparse::explicit(&self.view, self.old, stored, ty) {
-            Some(sql) => {
-                let text = definition::bind_new(&self.view, &self.settings, Site::Row(self.old, ty), &sql)?.0;
-                self.untyped(&text.encode(), ty)?
+        let is_of_another = |comparison: &Comparison<'_>| comparison.column != self.old.columns[self.at].name;
+        let mut exact = self.typed(&untyped, ty, &|comparison| is_of_another(&comparison))?;
+        if let Some(sql) = deparse::explicit(&self.view, self.old, stored, ty) {
+            let explicit = self.untyped(&self.stored(self.old, &sql, ty)?, ty)?;
+            let meaning = |sql: &str| deparse::explicit(&self.view, new, &self.stored(new, sql, ty).ok()?, ty);
+            // The form that was written stays where it says the same, for the changes of other columns.
+            if meaning(&exact).is_none_or(|written| Some(written) != meaning(&explicit)) {
+                exact = explicit;
             }
-            None => self.typed(&untyped, ty, &|_| false)?,
-        };
+        }
         if test(&exact).is_ok() {
             return Ok(exact);
         }
-        let loose = self.typed(&untyped, ty, &|comparison| self.keeps_result(&comparison))?;
+        let loose = self.typed(&untyped, ty, &|c| is_of_another(&c) || self.keeps_result(&c))?;
         Ok(if test(&loose).is_ok() { loose } else { exact })
     }
 
-    /// Whether a comparison says the same if its string is read as the new type.
+    /// Whether a comparison with the column says the same if its string is read as the new type.
     fn keeps_result(&self, comparison: &Comparison<'_>) -> bool {
         let is_same_scale = is_utc(self.ctx.settings)
             && [self.old_type(), self.to]
                 .iter()
                 .all(|ty| matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_)));
-        comparison.column == self.old.columns[self.at].name
-            && (is_same_scale
-                || !comparison.orders
-                    && has_one_text(self.old_type())
-                    && self.reads_alike(comparison.literal))
+        is_same_scale || !comparison.orders && has_one_text(self.old_type()) && self.reads_alike(comparison.literal)
     }
 
     /// Whether both types read a string as values with the same text.
