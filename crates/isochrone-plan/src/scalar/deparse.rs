@@ -179,7 +179,10 @@ impl Printer<'_> {
             "*" | "/" | "%" => (Place::InProduct, Place::InProduct, Place::Operand),
             _ => (Place::InNot, Place::Operand, Place::Operand),
         };
-        Some((format!("{} {op} {}", self.side(left, &op, right, before)?, self.side(right, &op, left, after)?), own))
+        Some((
+            format!("{} {op} {}", self.side(left, &op, right, before)?, self.side(right, &op, left, after)?),
+            own,
+        ))
     }
 
     /// IN and NOT IN. PostgreSQL compares `varchar` as `text`.

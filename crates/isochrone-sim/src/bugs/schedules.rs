@@ -241,6 +241,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("concurrent-index-queues", sessions::writer_beside_a_waiting_index),
     ("observation-never-made-up", sessions::reader_that_began_with_a_write),
     ("new-labels-not-told", sessions::label_ahead_of_its_catalog),
+    ("attach-leaves-the-gate-open", sessions::partition_ahead_of_its_catalog),
     ("published-ddl-not-read", sessions::catalog_read_after_ddl),
     ("jobs-overtake", jobs::commits_behind_a_held_job),
     ("finished-job-wakes-nobody", jobs::commits_behind_a_held_job),

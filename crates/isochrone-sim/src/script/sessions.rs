@@ -170,6 +170,30 @@ pub fn label_ahead_of_its_catalog(seed: u64) -> Result<(), String> {
     run(&mut stage, "SIM71", &[reader, reader])
 }
 
+/// Readers see a write of an ATTACH before their gateways have heard of it, and so must see its partition (HI5).
+pub fn partition_ahead_of_its_catalog(seed: u64) -> Result<(), String> {
+    let set_up: Timetable = &[
+        (0, "CREATE TABLE p (id int8) PARTITION BY LIST (id)", "0"),
+        (0, "CREATE TABLE spare (id int8)", "0"),
+        (0, "INSERT INTO spare VALUES (1)", "0"),
+        (0, "CREATE TABLE attached (id int8 PRIMARY KEY)", "0"),
+    ];
+    let migration: Timetable = &[
+        (0, "BEGIN", "0"),
+        (0, "ALTER TABLE p ATTACH PARTITION spare FOR VALUES IN (1)", "0"),
+        (0, "INSERT INTO attached VALUES (1)", "0"),
+        (0, "COMMIT", "0"),
+    ];
+    let reader: Timetable =
+        &[(0, "SET lock_timeout = 0", "0"), (0, "SELECT * FROM attached", "1"), (0, "SELECT * FROM p", "1")];
+    let mut stage = Stage::open(seed, false, [0; 3])?;
+    run(&mut stage, "HI5", &[set_up])?;
+    stage.hold_publish();
+    let _migration = start(&stage, NodeId(3), migration)?;
+    stage.until_held_from(NodeId(3))?;
+    run(&mut stage, "HI5", &[reader, reader])
+}
+
 /// Another node's catalog has a table as soon as its creation has returned.
 pub fn catalog_read_after_ddl(seed: u64) -> Result<(), String> {
     let reader: Timetable = &[(8, "SELECT * FROM information_schema.columns WHERE table_name = 'v'", "1")];

@@ -3,7 +3,6 @@
 use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
 
 use super::table_locks::{Waiting, cluster};
-use super::*;
 
 const SETUP: &str = "create table t (k int primary key, v int) partition by list (k);
     create table one partition of t for values in (1, 5); insert into t values (1, 0);

@@ -44,7 +44,8 @@ pub(crate) fn rebind(
     for check in &mut new.checks {
         if uses(old, &check.expr, at)? {
             let define = |sql: &str| ctx.define(Site::Row(&shared, Type::Bool), sql);
-            check.expr = define(&change.sql(&shared, (&check.expr, Type::Bool), &|sql| define(sql).map(drop))?)?;
+            check.expr =
+                define(&change.sql(&shared, (&check.expr, Type::Bool), &|sql| define(sql).map(drop))?)?;
         }
     }
     let for_index = |text: &str, ty: Type| {
@@ -104,7 +105,8 @@ impl Retype<'_, '_> {
         let mut exact = self.typed(&untyped, ty, &|comparison| is_of_another(&comparison))?;
         if let Some(sql) = deparse::explicit(&self.view, self.old, stored, ty) {
             let explicit = self.untyped(&self.stored(self.old, &sql, ty)?, ty)?;
-            let meaning = |sql: &str| deparse::explicit(&self.view, new, &self.stored(new, sql, ty).ok()?, ty);
+            let meaning =
+                |sql: &str| deparse::explicit(&self.view, new, &self.stored(new, sql, ty).ok()?, ty);
             // The form that was written stays where it says the same, for the changes of other columns.
             if meaning(&exact).is_none_or(|written| Some(written) != meaning(&explicit)) {
                 exact = explicit;
@@ -123,7 +125,8 @@ impl Retype<'_, '_> {
             && [self.old_type(), self.to]
                 .iter()
                 .all(|ty| matches!(ty, Type::Timestamp(_) | Type::Timestamptz(_)));
-        is_same_scale || !comparison.orders && has_one_text(self.old_type()) && self.reads_alike(comparison.literal)
+        is_same_scale
+            || !comparison.orders && has_one_text(self.old_type()) && self.reads_alike(comparison.literal)
     }
 
     /// Whether both types read a string as values with the same text.
