@@ -101,6 +101,139 @@ async fn rewrites_keep_guards_and_orders() {
     super::queries::as_recorded("rewrites").await;
 }
 
+/// Half of all rows belong to tenant 1, which is the session's. The others have 10 persons and 20 jobs.
+async fn tenants(db: &Arc<Frontend>) -> Client {
+    let mut c = Client::new(db).await;
+    c.ok(&read_script("plans/policies")).await;
+    c.ok("ANALYZE").await;
+    c.ok("SET app.tenant = 1").await;
+    c
+}
+
+/// The rows that a statement reads. It must give those of a naive plan.
+async fn rows_read(c: &mut Client, sql: &str) -> usize {
+    assert_eq!(try_out(c, "", sql).await, try_out(c, NAIVE, sql).await, "{sql}");
+    let plan = try_out(c, "", &format!("{EXPLAIN} {sql}")).await;
+    plan.iter().filter_map(|line| line.trim().strip_prefix("Rows Read: ")?.parse::<usize>().ok()).sum()
+}
+
+async fn check_rows_read(c: &mut Client, cases: &[(usize, &str)]) {
+    for (rows, sql) in cases {
+        assert_eq!(rows_read(c, sql).await, *rows, "{sql}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_setting_chooses_its_plan_like_a_parameter() {
+    let db = database();
+    let (mut large, mut small) = (tenants(&db).await, Client::new(&db).await);
+    small.ok("SET app.tenant = 3").await;
+    let page = "SELECT id FROM job ORDER BY price LIMIT 3";
+    for c in [&mut large, &mut small] {
+        c.ok("SET ROLE member").await;
+        c.ok(&format!("PREPARE page AS {page}")).await;
+    }
+    for sql in [page, "EXECUTE page"] {
+        assert_eq!(rows_read(&mut large, sql).await, 6, "{sql}");
+        assert_eq!(rows_read(&mut small, sql).await, 20, "{sql}");
+    }
+    large.ok("SET app.tenant = 3").await;
+    assert_eq!(rows_read(&mut large, "EXECUTE page").await, 20);
+    small.ok("RESET ROLE; SET app.tenant = 1").await;
+    let own = "SELECT id FROM job WHERE tenant = current_setting('app.tenant')::int ORDER BY price LIMIT 3";
+    assert_eq!(rows_read(&mut small, own).await, 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn tables_with_policies_are_looked_up_and_ordered() {
+    let mut c = tenants(&database()).await;
+    c.ok("SET ROLE member").await;
+    let cases = [
+        (0, "SELECT id FROM job WHERE tenant = 3"),
+        (6, "SELECT id FROM job WHERE tenant = 1 AND tenant IN (1, 2) ORDER BY price LIMIT 3"),
+        (6, "SELECT id FROM person ORDER BY lower(email) LIMIT 3"),
+        (390, "SELECT email FROM job j JOIN person p ON p.id = price WHERE j.id < 260"),
+        (
+            390,
+            "SELECT email FROM job j JOIN (SELECT * FROM person) p ON p.id = price
+                WHERE j.id < 260 AND kind LIKE '%d_'",
+        ),
+        (12, "SELECT id FROM person p WHERE id < 9 AND EXISTS (SELECT FROM job WHERE job.id = p.boss)"),
+        (
+            18,
+            "WITH w AS (SELECT * FROM job)
+                SELECT (SELECT max(price) FROM w WHERE w.person = p.id + 1) FROM person p WHERE id < 9",
+        ),
+        (
+            6,
+            "UPDATE job SET price = 0 FROM person p
+                WHERE p.id = job.person AND p.id IN (SELECT unnest('{2, 4}'::int[])) RETURNING job.id",
+        ),
+    ];
+    check_rows_read(&mut c, &cases).await;
+}
+
+/// `spy` and the divisions fail for a hidden row (RL1).
+#[tokio::test(start_paused = true)]
+async fn no_plan_shows_a_hidden_row_to_what_can_leak() {
+    let mut c = tenants(&database()).await;
+    c.ok("CREATE INDEX ON job ((1 / (2 - least(tenant, 2))), id) WHERE tenant = 1; SET ROLE member").await;
+    let statements = [
+        "SELECT j.id FROM job j JOIN person p ON p.id = j.id / 2 WHERE j.id < 60 AND LEAK",
+        "SELECT j.id FROM job j LEFT JOIN person p ON p.id = j.id / 2 AND LEAK WHERE j.id < 60",
+        "SELECT j.id FROM job j, (SELECT *, LEAK AS told FROM person p) p WHERE p.id = j.person AND told",
+        "SELECT id FROM job j WHERE id < 60 AND EXISTS (SELECT FROM person p WHERE p.id = j.person AND LEAK)",
+        "SELECT id FROM job j WHERE id < 60 AND true IN (SELECT LEAK FROM person p WHERE p.id = j.person)",
+        "SELECT j.id FROM job j JOIN person p ON p.id = j.person
+            WHERE (LEAK)::int IN (SELECT id / 2 FROM job)",
+        "SELECT j.id FROM job j, LATERAL (SELECT FROM person p WHERE p.id = j.person AND LEAK) l
+            WHERE j.id < 60",
+        "SELECT id FROM person p WHERE id = 2 OR id < 9 AND LEAK
+            AND EXISTS (SELECT FROM job WHERE id = boss)",
+        "SELECT id FROM job p ORDER BY 1 / (2 - least(tenant, 2)), LEAK, id LIMIT 3",
+        "UPDATE job p SET price = 0 FROM person q WHERE p.id = q.boss AND q.id < 60 AND LEAK RETURNING p.id",
+        "DELETE FROM person p USING job j WHERE p.id = j.person AND j.id < 60 AND LEAK RETURNING p.id",
+    ];
+    for leak in ["spy(p.tenant)", "1 / (2 - least(p.tenant, 2)) = 1"] {
+        for sql in statements {
+            let sql = sql.replace("LEAK", leak);
+            let rows = try_out(&mut c, NAIVE, &sql).await;
+            for settings in ["", "SET LOCAL enable_hashjoin = off", "SET LOCAL enable_nestloop = off"] {
+                assert_eq!(try_out(&mut c, settings, &sql).await, rows, "{settings}: {sql}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditions_imply_others() {
+    let mut c = tenants(&database()).await;
+    let cases = [
+        (0, "SELECT id FROM job WHERE kind = 'kind1'::varchar AND kind = lower(current_setting('TimeZone'))"),
+        (0, "SELECT id FROM job WHERE person = kept(1) AND person = kept(2)"),
+        (40, "SELECT b.id FROM job a LEFT JOIN job b ON b.tenant = a.tenant WHERE a.tenant = 3"),
+        (2011, "SELECT j.id FROM job j JOIN person p ON boss = j.id WHERE boss > 500 ORDER BY j.id LIMIT 3"),
+        (
+            20,
+            "SELECT id FROM job WHERE id = 1
+                OR price < 9 AND EXISTS (SELECT FROM person WHERE boss = job.person AND id = job.id)",
+        ),
+    ];
+    check_rows_read(&mut c, &cases).await;
+    // A derived test of a call does not run before a guard.
+    let guarded =
+        "SELECT id FROM job WHERE current_user = '' AND price = kept(1 / (tenant() - 1)) AND price > 0";
+    assert_eq!(rows_read(&mut c, guarded).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_owner_of_a_table_with_policies_has_all_its_statistics() {
+    let sql =
+        "SELECT p.id FROM person p JOIN (SELECT * FROM job UNION ALL SELECT * FROM job) j ON j.person = p.id
+        WHERE lower(email) = ANY ('{person1,person2,a,b,c,d,e,f,g}')";
+    assert_eq!(rows_read(&mut tenants(&database()).await, sql).await, 10);
+}
+
 #[tokio::test]
 async fn estimates_do_not_spell_out_hidden_rows() {
     let mut c = Client::new(&database()).await;
