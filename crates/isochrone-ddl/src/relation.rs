@@ -45,6 +45,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, statement: &AlterRelation) -
             crate::streams::topic::alter(ctx, oid, actions).await?
         }
         Object::Table(oid) if takes_any || kind.word() == ctx.table(oid)?.kind() => {
+            crate::bulk::online::refuse_second_conversion(ctx, oid, actions).await?;
             crate::tables::alter::run(ctx, oid, actions, statement.relation.only).await?;
             crate::streams::topic_source::check_actions(ctx, oid, actions).await?
         }

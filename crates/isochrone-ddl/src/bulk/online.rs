@@ -59,6 +59,8 @@ pub struct Rehearsal {
     pub(crate) unchecked: BTreeSet<u32>,
     /// The values that it would have computed, in order.
     pub(crate) values: Vec<NewValue>,
+    /// The statement is that of a stored job.
+    is_of_job: bool,
 }
 
 /// What a shadow table has to make up for.
@@ -74,6 +76,33 @@ struct Skipped {
 /// Whether the running statement has skipped a rewrite, so that its table seems empty.
 pub(crate) fn has_skipped_rows(ctx: &DdlContext<'_>) -> bool {
     ctx.state.rehearsal.as_ref().is_some_and(|rehearsal| !rehearsal.rewritten.is_empty())
+}
+
+/// 55006 for a change of type with USING, while a job rewrites some of the same rows. A client that has lost its
+/// connection may repeat its statement, and the rows would then be converted twice.
+pub(crate) async fn refuse_second_conversion(
+    ctx: &mut DdlContext<'_>,
+    table: u32,
+    actions: &[RelationAction],
+) -> Result<(), Error> {
+    let converts = |action: &RelationAction| match action {
+        RelationAction::AlterColumn(_, change) => {
+            matches!(&**change, ColumnAction::Type(new) if new.using.is_some())
+        }
+        _ => false,
+    };
+    let is_of_job = ctx.state.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.is_of_job);
+    if is_of_job || ctx.is_temporary(table) || !actions.iter().any(converts) {
+        return Ok(());
+    }
+    let (jobs, catalog) = (Record::all(&**ctx.db.store()).await?, ctx.catalog());
+    let family = |root: u32| BTreeSet::from_iter(catalog.subtree(root).into_iter().map(|table| table.oid));
+    let mut running = jobs.iter().filter(|job| job.runs() && job.database == ctx.database.oid);
+    let Some(job) = running.find(|job| !family(job.attempt().table).is_disjoint(&family(table))) else {
+        return Ok(());
+    };
+    let message = format!("table \"{}\" is being rewritten by job {}", ctx.table(table)?.name, job.id);
+    Err(Error::new(SqlState::OBJECT_IN_USE, message).with_hint("See isochrone.jobs, or use CANCEL JOB."))
 }
 
 fn unsupported(what: &str) -> Error {
@@ -193,9 +222,9 @@ async fn run_without_rows(
     let family = Vec::from_iter(ctx.catalog().subtree(table.oid).into_iter().cloned());
     let oids = tables_to_lock(ctx, &family, &alter.actions);
     lock_together(ctx, oids).await?;
-    ctx.state.rehearsal = Some(Rehearsal::default());
+    ctx.state.rehearsal = Some(Rehearsal { is_of_job: attempt.is_some(), ..Rehearsal::default() });
     let result = relation::alter(ctx, alter).await;
-    let Rehearsal { rewritten, unchecked, values: all } = ctx.state.rehearsal.take().unwrap_or_default();
+    let Rehearsal { rewritten, unchecked, values: all, .. } = ctx.state.rehearsal.take().unwrap_or_default();
     result?;
     let (mut definitions, mut values) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for value in all {

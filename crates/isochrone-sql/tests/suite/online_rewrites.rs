@@ -128,6 +128,23 @@ async fn other_ddl_makes_the_copy_begin_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeated_conversion_is_refused_while_the_first_runs() {
+    let (nodes, [mut first, mut second, _]) = cluster(SETUP).await;
+    let plain = "alter table t alter u type bigint using u * 2";
+    let statement = format!("{plain} concurrently");
+    let mut altering = pin!(async { _ = first.ok(&statement).await });
+    poll_until(&mut altering, || has_copied_rows(&nodes[0])).await;
+    for repeated in [plain, &statement] {
+        let answer = second.run(repeated).await;
+        assert!(answer.starts_with("ERROR 55006"), "{answer}");
+    }
+    altering.await;
+    second.ok("alter table twin alter u type bigint using u * 2").await;
+    assert_eq!(second.rows(DIFFERENCES).await, ["0", "0"]);
+    second.ok(plain).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_switch_waits_for_an_open_writer_and_lets_others_pass() {
     let (nodes, [mut ddl, mut open, mut other]) = cluster(SETUP).await;
     let mut altering = pin!(ddl.ok("alter table t alter id type bigint concurrently"));
