@@ -32,10 +32,7 @@ impl Session {
                 format!("too many connections for role \"{user}\""),
             ));
         }
-        if !catalog.allows(role.oid, catalog.database, Kind::Database, "c") {
-            let message = format!("permission denied for database \"{}\"", self.ctx.database.name);
-            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
-        }
+        self.check_connect(role.oid)?;
         if self.settings.alias().is_some() {
             self.reporter.audit(&self.settings, "unknown_user", &[]);
             tracing::warn!(
@@ -49,6 +46,16 @@ impl Session {
             );
         }
         Ok(())
+    }
+
+    /// 42501 unless the role has CONNECT on the session's database.
+    pub(crate) fn check_connect(&mut self, role: u32) -> Result<(), Error> {
+        let catalog = self.txn.catalog();
+        if catalog.allows(role, catalog.database, Kind::Database, "c") {
+            return Ok(());
+        }
+        let message = format!("permission denied for database \"{}\"", self.ctx.database.name);
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message))
     }
 
     /// A setting of the start-up packet. What PostgreSQL may know and this server does not do is a warning: it keeps nobody out.

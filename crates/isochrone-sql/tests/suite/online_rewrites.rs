@@ -322,6 +322,7 @@ async fn a_takeover_checks_the_privileges_and_the_table_again() {
     for (change, error) in [
         ("alter table s.t owner to bob", "must be owner of"),
         ("revoke owners from alice", "permission denied to set role"),
+        ("revoke connect on database isochrone from public", "permission denied for database"),
         ("drop role alice", "the role of the job was dropped"),
         (
             "alter table s.t rename to u; create table s.t (like s.u); alter table s.t owner to owners",

@@ -96,7 +96,8 @@ async fn start_and_wait(
     }
 }
 
-/// Ends the job if its work was broken off by a cancel or a timeout. The end of the session is neither.
+/// Ends the job if its work was broken off by a cancel or a timeout. The end of the session is neither, and
+/// nor is a node's lack of memory.
 async fn heed_cancel(
     session: &mut Session,
     record: &Record,
@@ -109,6 +110,9 @@ async fn heed_cancel(
     // The switch may have locked the record.
     session.rollback();
     let error = ctx.cancel.error();
+    if error.sqlstate == SqlState::OUT_OF_MEMORY {
+        return Err(error);
+    }
     let end = async { outcome(&ctx, &record.abort(&**ctx.db.store(), &error).await?).await };
     ctx.db.timer().timeout(CANCEL_WAIT_MAX, end).await.unwrap_or_else(|| Err(error.clone()))
 }

@@ -61,6 +61,7 @@ fn open(frontend: &Arc<Frontend>, record: &Record) -> Result<(Session, Statement
     let database = InDatabase { oid: record.database, name: name.into() };
     let (ctx, settings) = SessionContext::open(frontend.clone(), user, record.roles[0], database)?;
     let mut session = Session::new(ctx, settings, user);
+    session.check_connect(record.roles[0])?;
     session.settings.changed(&session.txn);
     // That timeout bounds the wait of a client.
     for (name, value) in record.settings.iter().filter(|(name, _)| name != "statement_timeout") {
