@@ -8,13 +8,14 @@
 //!   HI3  A partition has a clone of each valid index, foreign key and row trigger of its parent. A unique
 //!        index contains the partition key, so equal keys meet in one partition.
 //!   HI4  A table's parents and permitted rows change only under its ACCESS EXCLUSIVE lock, at all gateways.
-//!        That concerns a child, the default partition beside it, and their descendants. A partitioned table
+//!        That concerns a child, the default partition beside it, and their partitions. A partitioned table
 //!        loses a partition only under that lock too. A writer that has routed a row with older bounds
 //!        checks it against those that its partition has once it is locked.
 //!   HI5  Once a table has gained a child, no statement begins without it at any gateway. The commit holds
 //!        the table's ACCESS EXCLUSIVE lock, or else its gate and those of its ancestors.
 //!   HI6  A SERIALIZABLE transaction that has scanned a table without a new child commits its writes before
-//!        the child is added, or only if nobody has written to the child since its snapshot.
+//!        the child is added, or only if nobody has written to the child since its snapshot. Without
+//!        writes, it commits only if its snapshot has not moved since the scan.
 
 mod partition_map;
 mod tree;

@@ -161,3 +161,16 @@ async fn a_write_to_a_new_child_conflicts_with_an_earlier_scan() {
         assert!(out.contains("40001"), "{out}");
     }
 }
+
+/// HI6: the reader would see the second write of a transaction, but not its first.
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_does_not_move_past_a_write_to_a_new_child() {
+    for (parent, change) in CHANGES {
+        let (_nodes, [mut a, mut b, mut c]) = cluster(SETUP).await;
+        a.ok(&format!("begin isolation level serializable; select count(*) from {parent}")).await;
+        b.ok(change).await;
+        c.ok("insert into spare values (3, 0); update other set v = 1").await;
+        let out = a.run("update other set v = 2 where k = 1 and v = 0; commit").await;
+        assert!(out.contains("40001"), "{out}");
+    }
+}

@@ -10,8 +10,8 @@ use isochrone_catalog::CatalogSnapshot;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::Plan;
 use isochrone_sched::Wait;
-use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, SqlState};
 
 use super::Transaction;
 
@@ -76,7 +76,8 @@ impl Transaction {
     pub async fn validate_new_children(&mut self, wait_max: Duration) -> Result<(), Error> {
         let Some(txn) = self.active.as_mut() else { return Ok(()) };
         let ScannedParents(scanned) = std::mem::take(&mut txn.scanned_parents);
-        if txn.kv.mark().writes == 0 {
+        let (has_writes, last_ts) = (txn.kv.mark().writes > 0, txn.kv.read_ts());
+        if !has_writes && scanned.values().all(|(_, read_ts)| *read_ts == last_ts) {
             return Ok(());
         }
         for &root in scanned.keys() {
@@ -88,6 +89,11 @@ impl Transaction {
         for (root, (then, read_ts)) in scanned.into_iter().filter(|(_, (then, _))| then.stamp != now.stamp) {
             let known = BTreeSet::from_iter(then.subtree(root).into_iter().map(|table| table.oid));
             for child in now.subtree(root).into_iter().filter(|table| !known.contains(&table.oid)) {
+                // Without writes, the commit validates nothing.
+                if !has_writes && read_ts != last_ts {
+                    let message = "could not serialize access: a table that was read has gained a child";
+                    return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message));
+                }
                 txn.kv.pin_since(table_range(child.table_id), read_ts).map_err(kv_error)?;
             }
         }
