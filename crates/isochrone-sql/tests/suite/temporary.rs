@@ -125,6 +125,14 @@ async fn replaced_rows_stay_while_a_savepoint_needs_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replaced_rows_stay_while_a_cursor_needs_them() {
+    let mut c = Client::new(&database()).await;
+    c.ok("begin; create temp table t as select 7 k; declare c cursor with hold for table t").await;
+    c.ok("drop table t; commit").await;
+    assert_eq!(c.rows("fetch all from c").await, ["7"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn sequences_leave_nothing_but_their_marker_in_the_store() {
     let db = database();
     let mut c = Client::new(&db).await;

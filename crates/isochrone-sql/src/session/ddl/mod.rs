@@ -123,7 +123,7 @@ pub(crate) async fn with_ddl(session: &mut Session, job: Job<'_>) -> Result<Made
     session.settings.share_names(&session.txn);
     let path = session.settings.path().clone();
     session.transaction();
-    let mut notices = Vec::new();
+    let (mut notices, has_cursors) = (Vec::new(), !session.cursors.is_empty());
     let (db, shared, eval) =
         (session.ctx.db.clone(), session.ctx.shared.clone(), session.settings.eval().clone());
     let query = Internal {
@@ -169,7 +169,8 @@ pub(crate) async fn with_ddl(session: &mut Session, job: Job<'_>) -> Result<Made
         _ => Box::pin(ctx.execute(&job)),
     };
     let mut result = work.await;
-    if result.is_ok() {
+    // A cursor may still read the replaced rows.
+    if result.is_ok() && !has_cursors {
         result = ctx.discard_unnamed_rows().await.and(result);
     }
     txn.ddl.newer_indexes.drain(..).for_each(|(table, index)| txn.older.hide_index(table, index));
