@@ -227,6 +227,17 @@ async fn conditions_imply_others() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_condition_that_tells_equal_values_apart_stays_with_its_column() {
+    let mut c = Client::new(&database()).await;
+    c.ok("CREATE EXTENSION citext; CREATE TABLE a (x citext PRIMARY KEY); CREATE TABLE b (LIKE a INCLUDING ALL);
+        INSERT INTO a SELECT 'k' || g FROM generate_series(1, 3000) g; INSERT INTO b SELECT upper(x) FROM a")
+        .await;
+    c.ok("ANALYZE").await;
+    let sql = "SELECT b.x FROM a JOIN b ON a.x = b.x WHERE b.x::text < 'L' ORDER BY a.x LIMIT 2";
+    assert_eq!(c.rows(sql).await, ["K1", "K10"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_owner_of_a_table_with_policies_has_all_its_statistics() {
     let sql =
         "SELECT p.id FROM person p JOIN (SELECT * FROM job UNION ALL SELECT * FROM job) j ON j.person = p.id

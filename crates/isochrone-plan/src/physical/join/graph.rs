@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_types::Error;
 use isochrone_types::planner::Rule;
+use isochrone_types::{Error, Type};
 
 use super::flatten::{Item, Origin};
 use crate::barrier::is_leakproof;
@@ -180,9 +180,11 @@ impl Graph {
         let mut all = Vec::new();
         for other in class.flatten().filter(|other| !other.is_same(column)) {
             let (Some(col), Some(leaf)) = (other.as_column(), self.owner(other)) else { continue };
-            // The cast of one integer may not hold another.
-            let is_cast =
-                |e: &Expr| matches!(&e.kind, Kind::Cast(from, _) if from.ty.is_integer() && reads_row(from));
+            // The cast of one integer may not hold another, and equal values of citext have different texts.
+            let is_cast = |e: &Expr| {
+                matches!(&e.kind, Kind::Cast(from, _)
+                    if !matches!(from.ty, Type::Text | Type::Varchar(_)) && reads_row(from))
+            };
             let is_own = |e: &Expr| e.refers_to(&[col]) && e.is_over(&[col]) && !e.any(&is_cast);
             for mut restriction in leaf.predicates.iter().filter_map(|p| implied(p, &is_own)) {
                 restriction.rewrite(&mut |e| {
