@@ -3,11 +3,13 @@
 //! IN has a hash set. The rows for which that has no room lie sorted in a store, where a search reads one block.
 
 use isochrone_types::spill::RowStore;
-use isochrone_types::spill::block::BLOCK_BYTES;
 use isochrone_types::{Datum, Error, Interrupt};
 use rustc_hash::FxHashSet;
 
 use crate::batch::ROW_BYTES;
+
+/// A search decodes a whole block, so these are smaller than those of other stores.
+const BLOCK_BYTES: usize = 8 << 10;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -40,6 +42,9 @@ impl SortedRows {
     pub fn push(&mut self, row: Vec<Datum>) -> Result<usize, Error> {
         let (bytes, mut kept) = (row.iter().map(Datum::memory_bytes).sum::<usize>(), 0);
         if self.block_bytes >= BLOCK_BYTES {
+            if !self.rows.is_empty() {
+                self.rows.seal()?;
+            }
             self.starts.push((row.clone(), self.rows.len()));
             (self.block_bytes, kept) = (0, bytes + ROW_BYTES);
         }

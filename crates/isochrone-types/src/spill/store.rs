@@ -129,8 +129,8 @@ impl RowStore {
         Ok(())
     }
 
-    /// Makes a block of the tail. After an error the tail is as it was.
-    fn seal(&mut self) -> Result<()> {
+    /// Makes a block of the tail, which has rows. After an error the tail is as it was.
+    pub fn seal(&mut self) -> Result<()> {
         let budget = self.memory.budget();
         let is_full =
             self.memory.held() > budget.share() / SHARE_DIVISOR || budget.used() > budget.limit() / 4 * 3;
