@@ -6,7 +6,7 @@
 use crate::containers::array::Dimension;
 use crate::containers::record::Record;
 use crate::row::{
-    decode_column, encode_with_directory, is_storable, put_varint, put_zigzag, take_varint, take_zigzag,
+    decode_column, encode_with_directory, is_storable, put_varint, put_zigzag, tag, take_varint, take_zigzag,
 };
 use crate::{Array, Datum, Error, Result};
 
@@ -15,9 +15,9 @@ pub const BLOCK_BYTES: usize = 64 << 10;
 
 /// Tags beside those of [`crate::row`]. Each is followed by a position in the header. A row value goes on with its
 /// fields, and an array with its dimensions and elements.
-const KEPT: u8 = 0xff;
-const ROW_VALUE: u8 = 0xfe;
-const ARRAY: u8 = 0xfd;
+const KEPT: u8 = tag::OMITTED - 1;
+const ROW_VALUE: u8 = tag::OMITTED - 2;
+const ARRAY: u8 = tag::OMITTED - 3;
 /// A value is compared with so many of the header's last entries.
 const SHAPES_MAX: usize = 8;
 
