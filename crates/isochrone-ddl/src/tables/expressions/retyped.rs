@@ -89,8 +89,8 @@ impl Retype<'_, '_> {
         Ok(definition::bind_new(&self.view, &self.settings, Site::Row(table, ty), sql)?.0.encode())
     }
 
-    /// The SQL of a check or a part of an index, for the table `new`. It has PostgreSQL's meaning, unless only
-    /// a looser one passes the test.
+    /// The SQL of a check or a part of an index, for the table `new`. It has PostgreSQL's meaning, unless
+    /// only a looser one passes the test.
     fn sql(
         &self,
         new: &Arc<TableDescriptor>,
