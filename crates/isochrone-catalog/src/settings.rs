@@ -66,6 +66,11 @@ fn assigned_key(name: &str) -> Option<String> {
     find(name).map(|setting| format!("SET {}", setting.name))
 }
 
+/// The values of the settings in the table, except for who the session is.
+fn general(values: &Values) -> impl Iterator<Item = (&String, &String)> {
+    values.iter().filter(|(name, _)| find(name).is_some() && !users::is_identity(name))
+}
+
 /// A mark to come back to ([`Settings::restore`]).
 #[derive(Clone, Debug)]
 pub struct Mark {
@@ -94,6 +99,8 @@ pub struct Settings {
     eval: isochrone_types::Settings,
     frequent: Frequent,
     path: Arc<[String]>,
+    /// The values that `eval` and `values_hash` were derived from.
+    derived_from: Option<Arc<Values>>,
     /// The part of the fingerprint that does not depend on who the session is.
     values_hash: [u8; 12],
     fingerprint: u128,
@@ -117,6 +124,7 @@ impl Default for Settings {
             eval: isochrone_types::Settings::default(),
             frequent: Frequent::of(&Values::new()),
             path: Arc::from([]),
+            derived_from: None,
             values_hash: [0; 12],
             fingerprint: 0,
             users: Default::default(),
@@ -384,6 +392,15 @@ impl Settings {
     /// Everything that depends on the values and is asked for often.
     fn derive(&mut self) {
         self.frequent = Frequent::of(&self.current);
+        // Applications with row-level security set a role and their own settings in every transaction.
+        let before = self.derived_from.replace(self.current.clone());
+        if before.is_none_or(|before| !general(&before).eq(general(&self.current))) {
+            self.derive_eval();
+        }
+        self.derive_from_users();
+    }
+
+    fn derive_eval(&mut self) {
         let get = |name: &str| self.get(name).expect("the name is in the table");
         let eval = isochrone_types::Settings {
             // Parsed before it was stored.
@@ -452,7 +469,6 @@ impl Settings {
         hash.update(eval.planner.fingerprint().to_be_bytes());
         self.eval = eval;
         self.values_hash.copy_from_slice(&hash.finalize()[..12]);
-        self.derive_from_users();
     }
 
     /// What depends on who the session is. Each call of a SECURITY DEFINER routine changes that twice.

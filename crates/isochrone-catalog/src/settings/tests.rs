@@ -79,3 +79,19 @@ fn portable_settings_have_custom_ones_and_no_identity() {
     let wanted = [("app.rate", "2"), ("hnsw.ef_search", "9")].map(|(n, v)| (n.to_owned(), v.to_owned()));
     assert_eq!(s.portable(), wanted);
 }
+
+#[test]
+fn derived_settings_follow_their_values_beside_custom_ones() {
+    let mut s = Settings::default();
+    let first = s.fingerprint();
+    s.set("app.tenant", Some("7"), true).unwrap();
+    let mark = s.mark();
+    assert_eq!(s.fingerprint(), first);
+    s.set("extra_float_digits", Some("3"), true).unwrap();
+    s.set("app.tenant", Some("8"), true).unwrap();
+    assert!(s.fingerprint() != first && s.eval().extra_float_digits == 3);
+    s.restore(&mark);
+    assert!(s.fingerprint() == first && s.eval().extra_float_digits == 1);
+    s.set("hnsw.ef_search", Some("9"), true).unwrap();
+    assert_eq!(s.eval().vector_search.ef_search, 9);
+}
