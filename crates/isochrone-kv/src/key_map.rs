@@ -4,7 +4,8 @@
 //! in ascending order, so most of them are found next to that place, without a search.
 //!
 //! Most keys are short. They lie inside their runs and compare as two integers, so that a lookup follows no
-//! pointer to a key and an insert allocates none. The order is that of the bytes.
+//! pointer to a key and an insert allocates none. A long key keeps its first bytes there, which decide most
+//! comparisons. The order is that of the bytes.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -14,6 +15,8 @@ use isochrone_base::{Key, KeyRange};
 
 /// Longest key that needs no allocation, in bytes.
 const INLINE_MAX: usize = 30;
+/// So many bytes of a longer key fit beside its pointer.
+const HEAD_BYTES: usize = 15;
 /// A run with so many keys is split.
 const RUN_KEYS_MAX: usize = if cfg!(test) { 4 } else { 64 };
 
@@ -25,7 +28,20 @@ struct MapKey(Repr);
 enum Repr {
     /// The bytes, zeros, and last the length: this sorts as the bytes do.
     Inline([u8; INLINE_MAX + 1]),
-    Long(Box<[u8]>),
+    Long([u8; HEAD_BYTES], Box<[u8]>),
+}
+
+/// The first bytes of a long key, or of an inline one with its zeros.
+fn head(bytes: &[u8]) -> [u8; HEAD_BYTES] {
+    bytes.first_chunk().copied().unwrap_or_default()
+}
+
+/// A number that sorts as the head does.
+#[inline]
+fn rank(head: [u8; HEAD_BYTES]) -> u128 {
+    let mut bytes = [0; 16];
+    bytes[..HEAD_BYTES].copy_from_slice(&head);
+    u128::from_be_bytes(bytes)
 }
 
 impl MapKey {
@@ -38,15 +54,23 @@ impl MapKey {
     }
 
     fn new(key: &[u8]) -> MapKey {
-        MapKey::inline(key).unwrap_or_else(|| MapKey(Repr::Long(key.into())))
+        MapKey::inline(key).unwrap_or_else(|| MapKey(Repr::Long(head(key), key.into())))
     }
 
     #[inline]
     fn bytes(&self) -> &[u8] {
         match &self.0 {
             Repr::Inline(bytes) => &bytes[..usize::from(bytes[INLINE_MAX])],
-            Repr::Long(bytes) => bytes,
+            Repr::Long(_, bytes) => bytes,
         }
+    }
+
+    #[inline]
+    fn rank(&self) -> u128 {
+        rank(match &self.0 {
+            Repr::Inline(bytes) => head(bytes),
+            Repr::Long(head, _) => *head,
+        })
     }
 }
 
@@ -54,7 +78,7 @@ impl Ord for MapKey {
     #[inline]
     fn cmp(&self, other: &MapKey) -> Ordering {
         let (Repr::Inline(a), Repr::Inline(b)) = (&self.0, &other.0) else {
-            return self.bytes().cmp(other.bytes());
+            return self.rank().cmp(&other.rank()).then_with(|| self.bytes().cmp(other.bytes()));
         };
         let number = |half: Option<&[u8; 16]>| half.map_or(0, |half| u128::from_be_bytes(*half));
         let first = number(a.first_chunk()).cmp(&number(b.first_chunk()));
@@ -105,7 +129,10 @@ impl<V> KeyMap<V> {
         match MapKey::inline(key) {
             _ if self.is_empty() => Err((0, 0)),
             Some(key) => self.find_by(|other| other.cmp(&key)),
-            None => self.find_by(|other| other.bytes().cmp(key)),
+            None => {
+                let rank = rank(head(key));
+                self.find_by(|other| other.rank().cmp(&rank).then_with(|| other.bytes().cmp(key)))
+            }
         }
     }
 
@@ -242,9 +269,10 @@ mod tests {
 
     use super::*;
 
-    /// Keys that differ late, and in their zeros at the end, around the longest inline one.
+    /// Keys that differ late, and in their zeros at the end, around the head's end and the longest inline key.
     fn key() -> impl Strategy<Value = Key> {
-        (0..33usize, vec(0..2u8, 0..3)).prop_map(|(zeros, end)| [vec![0; zeros], end].concat())
+        (0..33usize, vec(0..2u8, 0..3), prop_oneof![Just(0usize), Just(17)])
+            .prop_map(|(zeros, middle, more)| [vec![0; zeros], middle, vec![0; more]].concat())
     }
 
     proptest! {
