@@ -22,7 +22,7 @@ const SUM: i64 = ROWS * (ROWS + 1) / 2;
 /// Its client inserts rows.
 const INSERTER: NodeId = NodeId(3);
 
-/// Begins to double the column `n` at [`WRITER`], and waits until that is a job.
+/// Begins to double the column `n` at [`WRITER`], and waits for the first attempt at that job.
 fn begin_rewrite(stage: &mut Stage) -> Result<(Part<Result<(), Error>>, Record), String> {
     let db = frontend(stage, WRITER)?;
     let statement = stage.spawn(WRITER, |_| async move {
@@ -32,7 +32,7 @@ fn begin_rewrite(stage: &mut Stage) -> Result<(Part<Result<(), Error>>, Record),
     });
     let job = on(stage, SWEEPER, |db| async move {
         loop {
-            if let Some(job) = Record::all(&**db.store()).await?.pop() {
+            if let Some(job) = Record::all(&**db.store()).await?.pop().filter(|job| job.attempts > 0) {
                 return Ok(job);
             }
             sleep(STEP).await;

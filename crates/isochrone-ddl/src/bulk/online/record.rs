@@ -49,7 +49,7 @@ pub struct Record {
     started: Timestamp,
     ended: Timestamp,
     /// Only the last of them may end the job (OR4).
-    attempts: u32,
+    pub attempts: u32,
     /// The thousandths of the rows that it has copied.
     progress: u32,
     /// Empty while the job runs.
