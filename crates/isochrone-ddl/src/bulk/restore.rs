@@ -210,8 +210,9 @@ impl Earlier {
             .all(|new| new.not_valid || old.checks.iter().any(|old| old.expr == new.expr && !old.not_valid));
         let are_bounds_alike =
             table.partition_of().is_none() || self.are_bounds_alike(&ctx.catalog(), [old, &table])?;
+        let columns = if table.has_row_id() == old.has_row_id() { "columns" } else { "key columns" };
         for (is_alike, part) in
-            [(are_columns_alike, "columns"), (were_checked, "checks"), (are_bounds_alike, "partition bounds")]
+            [(are_columns_alike, columns), (were_checked, "checks"), (are_bounds_alike, "partition bounds")]
         {
             if !is_alike {
                 let message = format!("the {part} of table \"{}\" have changed since that time", table.name);
