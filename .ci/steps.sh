@@ -36,6 +36,9 @@ table() {
     --random-settings --variants 3 --timeout 20s
   row plans 30 binary isolated sql/plans --nodes 3 --queries 1000 --rows 20000 --timeout 20s
   row gin 20 binary isolated sql/scale gin
+  for nodes in 1 3; do
+    row "cliffs-$nodes" 20 binary isolated ../bench/cliffs --nodes "$nodes"
+  done
 
   for name in psycopg psycopg2 asyncpg node-postgres tokio-postgres; do
     row "driver-$name" 30 binary driver "$name"
