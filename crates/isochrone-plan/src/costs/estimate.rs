@@ -22,7 +22,7 @@ use crate::expr::{ColId, Expr, Kind};
 use crate::scalar::collated;
 
 /// Rows of a table whose size is unknown.
-pub(crate) const ROWS_UNKNOWN: f64 = 1000.0;
+pub const ROWS_UNKNOWN: f64 = 1000.0;
 /// Assumptions of one plan. Past it, the plan's shape no longer follows the values of parameters.
 const ASSUMPTIONS_MAX: usize = 64;
 /// The members of a hierarchy whose statistics a plan follows. Each execution looks at their versions.

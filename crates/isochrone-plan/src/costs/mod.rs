@@ -6,3 +6,5 @@ pub(crate) mod estimate;
 pub(crate) mod selectivity;
 pub(crate) mod settings;
 pub(crate) mod values;
+
+pub use estimate::ROWS_UNKNOWN;

@@ -69,3 +69,13 @@ async fn conditions_reach_scans_and_indexes() {
     let counted = plan(&mut c, counted).await;
     assert!(counted.contains("loops=10)"), "{counted}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_table_that_was_made_from_a_query_is_planned_by_its_size_at_once() {
+    let mut c = Client::new(&database()).await;
+    for kind in ["", "TEMP"] {
+        c.ok(&format!("BEGIN; CREATE {kind} TABLE t AS SELECT generate_series(1, 5000) n")).await;
+        assert!(plan(&mut c, "SELECT * FROM t").await.contains("rows=5000"), "{kind}");
+        c.ok("ROLLBACK").await;
+    }
+}

@@ -5,6 +5,7 @@
 //! prepared statement that is no query.
 
 use isochrone_pgwire::face::Outcome;
+use isochrone_plan::costs::ROWS_UNKNOWN;
 use isochrone_syntax::ast::{
     Access, CreateSchema, CreateTableAs, Ddl, Dml, NewRelation, Persistence, Query, TableSource,
 };
@@ -144,8 +145,13 @@ async fn create_and_fill(
     });
     let prepared = session.prepare_inner(insert, text, outer.parameter_types())?;
     let mut portal = Portal::new(prepared, outer.params.clone());
-    match Box::pin(session.run_query(&mut portal, 0, &mut Rows::default())).await? {
-        Outcome::Complete(tag) => Ok(format!("SELECT {}", tag.rsplit(' ').next().unwrap_or("0"))),
-        _ => Err(Error::internal("an INSERT did not complete")),
+    let rows = match Box::pin(session.run_query(&mut portal, 0, &mut Rows::default())).await? {
+        Outcome::Complete(tag) => tag.rsplit(' ').next().and_then(|rows| rows.parse().ok()).unwrap_or(0),
+        _ => return Err(Error::internal("an INSERT did not complete")),
+    };
+    // An automatic sample sees none of these rows until they are committed.
+    if rows as f64 > ROWS_UNKNOWN {
+        with_ddl(session, Job::RowEstimate(table.oid, rows)).await?;
     }
+    Ok(format!("SELECT {rows}"))
 }
