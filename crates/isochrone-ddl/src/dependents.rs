@@ -38,6 +38,7 @@ pub fn settle<'a>(ctx: &'a mut DdlContext<'_>, cascade: bool) -> BoxFuture<'a, R
             let lost = lost_names(&before.snapshot, &ctx.catalog());
             if !crate::objects::drop_dependents(ctx, &before, cascade)?
                 && !drop_dependents(ctx, &before, &lost, cascade).await?
+                && !drop_key_users(ctx, &before, cascade).await?
                 && !crate::collation::drop_dependents(ctx, &before, cascade).await?
             {
                 unbound::follow_renames(ctx, &before, &lost)?;
@@ -109,6 +110,30 @@ if table.column(id).is_some_and(|c| c.hidden || c.is_identity()));
         has_dropped = true;
     }
     Ok(has_dropped)
+}
+
+/// The same for those that group by a primary key which is gone, and so select columns that it determined.
+async fn drop_key_users(ctx: &mut DdlContext<'_>, before: &Names, cascade: bool) -> Result<bool, Error> {
+    let catalog = ctx.catalog();
+    for oid in Vec::from_iter(before.snapshot.relations_unlike(&catalog)) {
+        let [Some(old), Some(new)] = [&before.snapshot, &catalog].map(|c| c.table_by_oid(oid)) else {
+            continue;
+        };
+        if old.table.primary.columns == new.table.primary.columns {
+            continue;
+        }
+        let needs_key = |d: &Definition| {
+            d.site.sources().unwrap_or_default().iter().any(|source| source.oid == oid && source.needs_key)
+        };
+        let found = definitions::near(&catalog, oid).find(|d| d.is_in_reach(ctx) && needs_key(d));
+        if let Some(definition) = found {
+            let (what, dependent) =
+                (format!("constraint {}", old.table.primary.name), definition.describe(ctx));
+            depended_on(ctx, &what, &dependent, cascade)?;
+            return definition.remove(ctx).await.map(|()| true);
+        }
+    }
+    Ok(false)
 }
 
 /// What a definition uses. One that is not bound has only its sources, unless it is worth binding in `then`.
