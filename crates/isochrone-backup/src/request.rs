@@ -8,7 +8,6 @@ use isochrone_catalog::Names;
 use isochrone_changes::Consumer;
 use isochrone_jobs::{claims, state};
 use isochrone_kv::BoxFuture;
-use isochrone_log::retention;
 use isochrone_syntax::ast::{Backup, BackupOption, BackupSchedule, BackupTask};
 use isochrone_syntax::moment::Moment;
 use isochrone_types::{Error, SqlState, upgrade};
@@ -270,7 +269,6 @@ impl Request<'_> {
                 Ok(Job { warnings: Some(vec![warning.into()]), ..job })
             }
             SUCCEEDED => Ok(job),
-            "72000" => Err(Error::new(retention::TOO_OLD, job.error)),
             code => Err(Error::new(SqlState::from_code(code).unwrap_or(SqlState::IO_ERROR), job.error)),
         }
     }

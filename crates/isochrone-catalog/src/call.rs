@@ -49,9 +49,8 @@ impl Call {
         concrete: impl Fn(Declared) -> Result<Type, Error>,
     ) -> Result<Call, Error> {
         let types = routine.parameters.iter().map(|p| concrete(p.ty)).collect::<Result<Vec<_>, _>>()?;
-        let output = |declared, ty| if declared == Declared::Cursor { Type::REFCURSOR } else { ty };
-        let result = output(routine.result, concrete(routine.result)?);
-        let type_at = |at: usize| output(routine.parameters[at].ty, types[at]);
+        let result = routine.result.of_values(concrete(routine.result)?);
+        let type_at = |at: usize| routine.parameters[at].ty.of_values(types[at]);
         let field = |(n, at): (usize, usize)| match routine.parameters[at].name.as_str() {
             "" => (format!("column{}", n + 1).into(), type_at(at)),
             name => (name.into(), type_at(at)),

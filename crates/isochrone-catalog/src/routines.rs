@@ -101,6 +101,11 @@ impl Declared {
         }
     }
 
+    /// The type that a variable or a result has, if its values have the type `ty`.
+    pub fn of_values(self, ty: Type) -> Type {
+        if self == Declared::Cursor { Type::REFCURSOR } else { ty }
+    }
+
     /// The type of its elements, if it is an array.
     pub fn element(self) -> Option<Declared> {
         match self {

@@ -88,6 +88,8 @@ pub struct Variable {
     pub slot: usize,
     /// Its value when the statement is bound.
     pub value: Value,
+    /// It is declared as a `refcursor`, although its value is a text.
+    pub is_cursor: bool,
     /// Its collation, unless that is the default.
     pub collation: Option<Collation>,
     /// See [`FieldCollations`].
@@ -150,6 +152,12 @@ impl Variables {
             uses.push(used);
             uses.len() - 1
         })
+    }
+
+    /// Whether this parameter is a variable of the type `refcursor`.
+    pub fn is_cursor(&self, parameter: usize) -> bool {
+        let slot = self.uses.lock().unwrap_or_else(PoisonError::into_inner).get(parameter).map(|u| u.slot);
+        self.visible.iter().any(|variable| variable.is_cursor && Some(variable.slot) == slot)
     }
 }
 

@@ -263,11 +263,9 @@ impl Wire for Connection {
             let text = String::from_utf8_lossy(&body);
             let field = |tag| text.split('\0').find_map(|field| field.strip_prefix(tag)).unwrap_or_default();
             // Other codes would say something about this node.
-            let state = match field('C') {
-                "72000" => Some(SqlState("72000")),
-                code => SqlState::from_code(code)
-                    .filter(|_| code.starts_with("42") || code.starts_with("22") || code == "55000"),
-            };
+            let state = SqlState::from_code(field('C')).filter(|state| {
+                ["42", "22", "55000", "72000"].iter().any(|start| state.0.starts_with(start))
+            });
             Err(Error::new(
                 state.unwrap_or(SqlState::CONNECTION_FAILURE),
                 format!("the publisher says: {}", field('M')),

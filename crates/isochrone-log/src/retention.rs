@@ -21,7 +21,7 @@ use crate::Log;
 use crate::slots::Slot;
 
 /// History that was asked for is gone.
-pub const TOO_OLD: SqlState = SqlState("72000");
+pub const TOO_OLD: SqlState = SqlState::SNAPSHOT_TOO_OLD;
 /// How long the rows of a dropped table stay for readers without a slot: a minute.
 const GRACE_US: u64 = 60_000_000;
 /// A slot that is behind by less has its lag in bytes not measured.

@@ -24,7 +24,7 @@ pub fn kv_error(e: kv::Error) -> Error {
         kv::Error::TooLarge(_) => Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message),
         kv::Error::OutOfMemory(why) => why.into(),
         kv::Error::ReadOnly => Error::new(SqlState::READ_ONLY_SQL_TRANSACTION, message),
-        kv::Error::SnapshotTooOld(_) => Error::new(SqlState("72000"), message),
+        kv::Error::SnapshotTooOld(_) => Error::new(SqlState::SNAPSHOT_TOO_OLD, message),
         kv::Error::Unavailable(_) => Error::new(SqlState::CANNOT_CONNECT_NOW, message),
         kv::Error::Stopped(why) if is_disk_full(&why) => Error::new(SqlState::DISK_FULL, message)
             .with_hint("Nothing more is written until the node is started again with room on its disk."),

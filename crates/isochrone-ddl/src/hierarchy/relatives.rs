@@ -65,7 +65,7 @@ pub(super) fn check_alike(ours: &ColumnDescriptor, theirs: &ColumnDescriptor) ->
     }
     if ours.collation != theirs.collation {
         let message = format!("column \"{name}\" must have the same collation in parent and child");
-        return Err(Error::new(SqlState("42P21"), message));
+        return Err(Error::new(SqlState::COLLATION_MISMATCH, message));
     }
     Ok(())
 }

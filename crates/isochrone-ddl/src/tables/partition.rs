@@ -22,7 +22,7 @@ use crate::DdlContext;
 const VALUES_MAX: usize = 1_000;
 
 fn invalid(message: String) -> Error {
-    Error::new(SqlState("42P17"), message)
+    Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)
 }
 
 /// 0A000 for a change that would lose partitions.

@@ -123,6 +123,7 @@ impl Binder<'_> {
     pub(crate) fn declared(&self, e: &Expr) -> Type {
         let domain = match &e.kind {
             Kind::Col(col) => self.domains.get(col).copied(),
+            Kind::Param(n) if self.variables().is_some_and(|all| all.is_cursor(*n)) => Some(Type::REFCURSOR),
             Kind::Param(n) => self.params.get(*n).copied().flatten().filter(|ty| ty.has_domain()),
             Kind::Subscript(two) => self.declared(&two[0]).element(),
             Kind::Coalesce(items) | Kind::Extreme(_, items) => self.common_domain(items.iter()),

@@ -210,5 +210,12 @@ pub(super) fn best(mut left: Vec<Candidate>, arguments: &[Argument]) -> Vec<Cand
     if left.windows(2).all(|two| two[0].wanted == two[1].wanted) || left.iter().all(|c| c.fit.is_some()) {
         narrow(&mut left, &|c| usize::from(!c.gathers));
     }
+    // `text` and `refcursor` take each other's values, so their difference decides last.
+    if left.windows(2).all(|two| two[0].wanted == two[1].wanted) {
+        let agrees = |(a, oid): &(&Argument, &u32)| {
+            (a.declared == Type::REFCURSOR) == (**oid == Type::REFCURSOR.oid())
+        };
+        narrow(&mut left, &|c| arguments.iter().zip(&c.declared).filter(agrees).count());
+    }
     left
 }

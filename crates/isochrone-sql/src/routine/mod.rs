@@ -65,6 +65,7 @@ impl Interpreter for Languages {
                 name,
                 slot: binding.slot,
                 value,
+                is_cursor: program.slots[binding.slot].ty == isochrone_types::Type::REFCURSOR,
                 collation,
                 field_collations: None,
             });

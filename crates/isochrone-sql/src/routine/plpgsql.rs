@@ -123,7 +123,8 @@ impl Compiler<'_> {
         let mut number = 0;
         for (parameter, ty) in routine.parameters.iter().zip(&call.types) {
             let named = routine.plpgsql || parameter.mode.is_input();
-            let slot = self.declare(&routine.name, if named { &parameter.name } else { "" }, *ty);
+            let name = if named { &parameter.name } else { "" };
+            let slot = self.declare(&routine.name, name, parameter.ty.of_values(*ty));
             if named {
                 number += 1;
                 self.bind(&routine.name, &format!("${number}"), slot);
@@ -308,8 +309,10 @@ impl Compiler<'_> {
                 exits.push(self.emit(Op::Jump(0)));
                 let mut conditions = Vec::new();
                 while conditions.is_empty() || self.t.eat("or") {
-                    conditions
-                        .push((!self.t.eat("others")).then(|| raise::condition(&mut self.t)).transpose()?);
+                    match self.t.eat("others") {
+                        true => conditions.push(None),
+                        false => conditions.extend(raise::handled(&mut self.t)?.into_iter().map(Some)),
+                    }
                     compile::check_list(conditions.len())?;
                 }
                 self.t.expect("then")?;
@@ -339,7 +342,8 @@ impl Compiler<'_> {
             return row_type(&table, self.names);
         }
         let written = self.parse(text, Parser::declared_type).map_err(shifted)?;
-        match declared_type(&written, self.names, self.settings)?.or(Type::Void) {
+        let declared = declared_type(&written, self.names, self.settings)?;
+        match declared.of_values(declared.or(Type::Void)) {
             Type::Void => Err(Error::unsupported(format!("a variable of pseudo-type {text}"))),
             ty => Ok(ty),
         }
@@ -358,7 +362,7 @@ impl Compiler<'_> {
             self.t.expect_any(if arguments.is_empty() { &["for", "is"] } else { &[") for", ") is"] })?;
             let query = self.query(&[])?;
             self.scope = scope;
-            let slot = self.declare(label, name, Type::Text);
+            let slot = self.declare(label, name, Type::REFCURSOR);
             self.program.slots[slot].cursor = Some((query, arguments));
             self.emit(Op::NameCursor(slot));
             return Ok(());

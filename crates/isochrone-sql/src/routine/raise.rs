@@ -57,7 +57,7 @@ fn is_code(text: &str) -> bool {
 /// From its five characters, or its name.
 fn code(text: &str) -> Result<SqlState, Error> {
     static MADE_UP: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
-    if let Some(known) = SqlState::from_code(text).or_else(|| SqlState::from_condition(text)) {
+    if let Some(known) = SqlState::from_code(text).or_else(|| SqlState::all_named(text).next()) {
         return Ok(known);
     }
     if !is_code(text) {
@@ -84,6 +84,13 @@ pub(super) fn condition(t: &mut Parser) -> Result<SqlState, Error> {
         ),
         false => code(&t.label()?),
     }
+}
+
+/// The same for a handler, which takes all codes that have the name.
+pub(super) fn handled(t: &mut Parser) -> Result<Vec<SqlState>, Error> {
+    let is_code = t.is("sqlstate");
+    let first = condition(t)?;
+    Ok(first.condition().filter(|_| !is_code).map_or(vec![first], |name| SqlState::all_named(name).collect()))
 }
 
 /// Does a handler for the condition (`None`: OTHERS) take the error?

@@ -231,6 +231,7 @@ impl Frame<'_> {
                     name: format!("${}", slot + 1),
                     slot,
                     value,
+                    is_cursor: false,
                     collation: None,
                     field_collations: None,
                 })
@@ -243,6 +244,7 @@ impl Frame<'_> {
                     name: b.name.clone(),
                     slot: b.slot,
                     value: self.values[b.slot].clone(),
+                    is_cursor: self.program.slots[b.slot].ty == Type::REFCURSOR,
                     collation: self.program.slots[b.slot].collation.clone(),
                     field_collations: self.field_collations.get(&b.slot).cloned(),
                 })

@@ -238,9 +238,8 @@ impl Record {
             return None;
         }
         let [message, detail, hint] = self.error.clone();
-        // The table of codes lacks that of a snapshot that is too old.
-        let unlisted = SqlState(if self.sqlstate == "72000" { "72000" } else { "XX000" });
-        let mut error = Error::new(SqlState::from_code(&self.sqlstate).unwrap_or(unlisted), message);
+        let sqlstate = SqlState::from_code(&self.sqlstate).unwrap_or(SqlState::INTERNAL_ERROR);
+        let mut error = Error::new(sqlstate, message);
         error.detail = Some(detail).filter(|text| !text.is_empty());
         error.hint = Some(hint).filter(|text| !text.is_empty());
         Some(error)

@@ -24,7 +24,7 @@ impl Parser<'_> {
                     one.to_ascii_uppercase(),
                     other.to_ascii_uppercase()
                 );
-                return Err(Error::new(SqlState("42P11"), message));
+                return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, message));
             }
         }
         let scroll = (has("scroll") || has("no scroll")).then(|| has("scroll"));
