@@ -9,9 +9,11 @@ use isochrone_catalog::relation::SessionFunction;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_catalog::{Names, builtin, grants};
+use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_plan::bind::signature::find_written;
 use isochrone_plan::bind::types::type_from_text;
 use isochrone_syntax::name::Name;
+use isochrone_types::catalog::Catalog as _;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type, aggregate, function};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -261,6 +263,9 @@ fn has_column(oid: u32, relation: &str, column: &Datum, names: &Names) -> Result
 
 /// A function as `regprocedure` reads it: `lower(text)`.
 fn is_function(text: &str, names: &Names, shared: &Arc<SessionShared>) -> Result<bool, Error> {
+    if SessionNames(names.clone()).oid(Type::Regprocedure, text).is_ok() {
+        return Ok(true);
+    }
     let invalid = |message: &str| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message);
     let (name, args) = text.split_once('(').ok_or_else(|| invalid("expected a left parenthesis"))?;
     let args = args.trim_end().strip_suffix(')').ok_or_else(|| invalid("expected a right parenthesis"))?;
