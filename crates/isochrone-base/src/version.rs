@@ -133,6 +133,10 @@ pub const OPAQUE_ROW_IDS: u32 = 4;
 pub const ONLINE_REWRITES: u32 = 4;
 /// Statements pass the gate of a parent, so a table gains a child beside its readers and writers.
 pub const PARENT_GATES: u32 = 4;
+/// A role has a comment.
+pub const ROLE_COMMENTS: u32 = 4;
+/// A subscription counts its errors, and records when its publisher has last sent a message.
+pub const SUBSCRIPTION_HEALTH: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -24,6 +24,8 @@ pub const PG_NAMESPACE: u32 = 2615;
 pub const PG_EXTENSION: u32 = 3079;
 /// `pg_database`.
 pub const PG_DATABASE: u32 = 1262;
+/// `pg_authid`.
+pub const PG_AUTHID: u32 = 1260;
 
 /// `pg_proc`.
 pub const PG_PROC: u32 = 1255;

@@ -82,6 +82,8 @@ pub struct RoleDescriptor {
     pub is_displaced: bool,
     /// What it may do with keys of etcd's API, by its place in [`crate::etcd::KEY_ACCESS`].
     pub keys: BTreeMap<Keys, u8>,
+    /// Empty if it has none.
+    pub comment: String,
 }
 
 impl RoleDescriptor {

@@ -3,7 +3,7 @@
 use isochrone_catalog::builtin::EXTENSIONS;
 use isochrone_catalog::collations::{DEFAULT_OID, Locale};
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::oids::PG_DATABASE;
+use isochrone_catalog::oids::{PG_AUTHID, PG_DATABASE};
 use isochrone_catalog::snapshot::PLPGSQL_OID;
 
 use crate::{ROLE_OID, Rows, Source, initial_privileges};
@@ -59,5 +59,8 @@ pub(crate) fn pg_shdescription(s: &Source) -> Rows {
     let row = |(_, oid)| {
         comment(s.names, oid).map(|text| row!(s; objoid: oid, classoid: PG_DATABASE, description: text))
     };
-    Ok(s.names.databases().into_iter().filter_map(row).collect())
+    let roles = s.names.snapshot.roles.iter().filter(|role| !role.comment.is_empty());
+    let of_roles =
+        roles.map(|role| row!(s; objoid: role.oid, classoid: PG_AUTHID, description: &*role.comment));
+    Ok(s.names.databases().into_iter().filter_map(row).chain(of_roles).collect())
 }

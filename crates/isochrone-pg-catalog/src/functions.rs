@@ -265,8 +265,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         }
         ("shobj_description", 2) => {
             let names = names.clone();
-            crate::standard::simple(&[Oid, Name], Text, move |a, _| {
-                crate::databases::comment(&names, oid(&a[0])).filter(|_| a[1].as_str() == Some("pg_database"))
+            crate::standard::simple(&[Oid, Name], Text, move |a, _| match a[1].as_str()? {
+                "pg_database" => crate::databases::comment(&names, oid(&a[0])),
+                "pg_authid" => {
+                    Some(names.snapshot.roles.0.get(&oid(&a[0]))?.comment.clone()).filter(|c| !c.is_empty())
+                }
+                _ => None,
             })
         }
         ("pg_client_encoding", 0) => {

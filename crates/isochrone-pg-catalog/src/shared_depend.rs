@@ -12,7 +12,6 @@ use crate::depend::Address;
 use crate::policies::PG_POLICY;
 use crate::{Rows, Source};
 
-const PG_AUTHID: u32 = 1260;
 const PG_DEFAULT_ACL: u32 = 826;
 
 fn class(catalog: &CatalogSnapshot, oid: u32, kind: Kind) -> u32 {
@@ -55,7 +54,7 @@ pub(crate) fn pg_shdepend(s: &Source) -> Rows {
     for (_, database) in s.names.databases() {
         for ((class, oid, column), role, kind) in of_database(&s.names.catalog_of(database)) {
             out.push(row!(s; dbid: if class == PG_DATABASE { 0 } else { database }, classid: class,
-                objid: oid, objsubid: column as i32, refclassid: PG_AUTHID, refobjid: role, deptype: kind));
+                objid: oid, objsubid: column as i32, refclassid: isochrone_catalog::oids::PG_AUTHID, refobjid: role, deptype: kind));
         }
     }
     Ok(out)

@@ -164,6 +164,9 @@ pub(super) async fn roles(
         for (keys, access) in &old.keys {
             role.keys.entry(keys.clone()).or_insert(*access);
         }
+        if role.comment.is_empty() {
+            role.comment.clone_from(&old.comment);
+        }
         if here.0.get(&oid).is_none_or(|before| **before != role) {
             put_role(ctx, oid, Some(role))?;
         }

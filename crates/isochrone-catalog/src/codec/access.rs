@@ -43,12 +43,16 @@ pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
         put_str(out, name);
         put_str(out, value);
     });
-    out.extend((role.is_displaced || !role.keys.is_empty()).then_some(u8::from(role.is_displaced)));
-    if !role.keys.is_empty() {
+    let has_more = !role.keys.is_empty() || !role.comment.is_empty();
+    out.extend((role.is_displaced || has_more).then_some(u8::from(role.is_displaced)));
+    if has_more {
         put_list(&mut out, &Vec::from_iter(&role.keys), |out, ((key, end), access)| {
             [key, end].into_iter().for_each(|bytes| put_bytes(out, bytes));
             out.push(**access);
         });
+    }
+    if !role.comment.is_empty() {
+        put_str(&mut out, &role.comment);
     }
     out
 }
@@ -69,6 +73,7 @@ pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
         } else {
             Default::default()
         },
+        comment: if r.remaining() > 0 { get_str(r)? } else { String::new() },
     })
 }
 

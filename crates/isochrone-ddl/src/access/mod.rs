@@ -58,6 +58,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
             )
             .await
         }
+        Access::Comment(role, text) => roles::comment(ctx, ctx.role(role)?, text.as_deref()),
         Access::Membership(grant) => roles::grant(ctx, grant),
         Access::Privileges(grant, objects) => grants::grant(ctx, grant, objects).await,
         Access::Reassign(from, to) => {

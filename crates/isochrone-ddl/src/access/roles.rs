@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_auth::password;
 use isochrone_base::range::prefix_end;
-use isochrone_base::version::{GUARDS, SEQUENCES};
+use isochrone_base::version::{GUARDS, ROLE_COMMENTS, SEQUENCES};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::oids::FIRST_USER_OID;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC, RoleDescriptor, SUPERUSER};
@@ -46,7 +46,9 @@ pub fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> 
     if row.as_ref().is_some_and(|row| row.len() > ROLE_BYTES_MAX) {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
-            format!("memberships and settings of a role can take at most {ROLE_BYTES_MAX} bytes"),
+            format!(
+                "memberships, settings and the comment of a role can take at most {ROLE_BYTES_MAX} bytes"
+            ),
         ));
     }
     if let Some(stored) = role.as_ref().or(ctx.root().roles.0.get(&oid).map(|old| &**old)) {
@@ -185,6 +187,14 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
     }
     put(ctx, oid, Some(role))?;
     memberships.into_iter().try_for_each(|(group, member, admin)| join(ctx, group, member, admin))
+}
+
+/// COMMENT ON ROLE.
+pub(super) fn comment(ctx: &mut DdlContext<'_>, oid: u32, text: Option<&str>) -> Result<(), Error> {
+    ctx.require_version(ROLE_COMMENTS, "COMMENT ON ROLE")?;
+    ctx.require_role_admin(oid)?;
+    let role = RoleDescriptor { comment: text.unwrap_or_default().to_owned(), ..get(ctx, oid)? };
+    put(ctx, oid, Some(role))
 }
 
 /// The keys of an option ETCD. Only superusers give permissions on keys, since nobody owns those.

@@ -209,7 +209,7 @@ async fn what_is_not_supported_says_so() {
         ("create extension x", "extension \"x\""),
         ("create unique index on t using gist (a)", "access method"),
         ("create table f of pair", "typed"),
-        ("comment on role root is 'x'", "COMMENT"),
+        ("comment on subscription s is 'x'", "COMMENT"),
         ("select cmin from t", "cmin"),
         ("load 'x'", "LOAD"),
         ("grant usage on language sql to root", "LANGUAGE"),

@@ -336,6 +336,11 @@ async fn built_in_functions() {
     as_recorded("built_in").await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn logic_in_the_database() {
+    as_recorded("database_logic").await;
+}
+
 #[tokio::test]
 async fn what_postgresql_has_and_we_lack_is_not_a_mistake_of_the_client() {
     let mut c = Client::new(&database()).await;

@@ -83,7 +83,7 @@ impl Parser<'_> {
                 "materialized view all in tablespace",
             ],
             "drop" => &["user mapping"],
-            _ => &["role", "subscription"],
+            _ => &["subscription"],
         };
         self.eat_any(&UNBUILT_KINDS).or_else(|| self.eat_any(others))
     }

@@ -29,6 +29,8 @@ pub enum Access {
     },
     /// The default of a setting, for one role or all, in one database or all.
     Setting(Option<Role>, Option<String>, SettingChange),
+    /// COMMENT ON ROLE.
+    Comment(Role, Option<String>),
     Membership(Grant),
     Privileges(Grant, GrantObjects),
     Reassign(Vec<Role>, Role),
@@ -44,6 +46,7 @@ impl Access {
             Access::CreateRole(..) => "CREATE ROLE",
             Access::AlterRole(..) | Access::AlterGroup { .. } | Access::Setting(..) => "ALTER ROLE",
             Access::DropRoles { .. } => "DROP ROLE",
+            Access::Comment(..) => "COMMENT",
             Access::Membership(grant) if grant.revoke => "REVOKE ROLE",
             Access::Membership(_) => "GRANT ROLE",
             Access::Privileges(_, GrantObjects::Future(..)) => "ALTER DEFAULT PRIVILEGES",

@@ -28,6 +28,11 @@ impl Parser<'_> {
             ("drop", "owned") => {
                 Access::DropOwned { roles: self.roles_after("drop owned by")?, cascade: self.cascade() }
             }
+            ("comment", _) if self.eat("comment on role") => {
+                let role = Role::Named(self.word()?);
+                self.expect("is")?;
+                Access::Comment(role, if self.eat("null") { None } else { Some(self.string()?) })
+            }
             ("alter", "default") => self.default_privileges()?,
             (_, "user") if self.key_at(2) == "mapping" && matches!(self.key_at(3), "for" | "if") => {
                 return Ok(None);

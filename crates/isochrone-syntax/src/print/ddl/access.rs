@@ -47,6 +47,8 @@ impl Display for Access {
                 write!(f, "ALTER ROLE {}{}", when(role.is_none(), "ALL"), commas(role))?;
                 write!(f, "{} {change}", named(" IN DATABASE ", database))
             }
+            Self::Comment(role, None) => write!(f, "COMMENT ON ROLE {role} IS NULL"),
+            Self::Comment(role, Some(text)) => write!(f, "COMMENT ON ROLE {role} IS {}", quote_literal(text)),
             Self::Membership(grant) => write_grant(f, grant, None),
             Self::Privileges(grant, objects) => write_grant(f, grant, Some(objects)),
             Self::Reassign(from, to) => write!(f, "REASSIGN OWNED BY {} TO {to}", commas(from)),

@@ -97,6 +97,7 @@ async fn a_cluster_comes_back_whatever_roles_have_its_oids() {
         CREATE ROLE staff; CREATE USER ann IN ROLE staff; CREATE USER bob PASSWORD 'pw'
         ALTER ROLE ann SET lock_timeout = '7s'; GRANT SELECT ON t TO staff
         ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON t TO staff USING (k = 2)
+        COMMENT ON ROLE root IS 'first'; COMMENT ON ROLE staff IS 'new'
         BACKUP CLUSTER INTO {from}
         CREATE DATABASE d OWNER ann"
     );
@@ -118,6 +119,10 @@ async fn a_cluster_comes_back_whatever_roles_have_its_oids() {
     other.kill();
     let other = Server::start(&target.path().join("data"));
     assert_eq!(ask(&other, "ann", "isochrone", "TABLE t; SHOW lock_timeout").await, "2\n7s");
+    assert_eq!(
+        ask(&other, "root", "d", "SELECT description FROM pg_shdescription ORDER BY 1").await,
+        "first\nnew"
+    );
     for database in ["d", "e"] {
         assert_eq!(ask(&other, "ann", database, "SELECT lo_get(o) FROM u").await, "\\x78");
     }
