@@ -429,9 +429,9 @@ pub(crate) fn stays(_: &mut Context<'_>) -> Poll<()> {
     Poll::Pending
 }
 
-/// Did the session say that it is over? 57P01 is never an error of a statement alone.
+/// Did the session say that it is over? These are errors of a statement alone only if a routine raises them.
 fn is_over(e: &Error) -> bool {
-    e.sqlstate == SqlState::ADMIN_SHUTDOWN
+    [SqlState::ADMIN_SHUTDOWN, SqlState::TRANSACTION_TIMEOUT].contains(&e.sqlstate) && !e.is_raised()
 }
 
 impl<W: AsyncWrite + Unpin + Send, S: Session> Connection<W, S> {

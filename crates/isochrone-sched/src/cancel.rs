@@ -20,6 +20,8 @@ pub struct CancelHandle {
     by_memory: Mutex<Option<isochrone_base::memory::OutOfMemory>>,
     /// The session is to end: no statement of it runs any more.
     terminated: AtomicBool,
+    /// It was `transaction_timeout` that ended it.
+    by_transaction_timeout: AtomicBool,
     notify: Notify,
     /// The number of the statement that runs or ran last.
     statement: Mutex<u64>,
@@ -41,7 +43,13 @@ impl CancelHandle {
         self.cancel();
     }
 
-    /// 57P01 once the session is to end.
+    /// The same with 25P04, because the time of its transaction is up.
+    pub fn time_out_transaction(&self) {
+        self.by_transaction_timeout.store(true, Ordering::Release);
+        self.terminate();
+    }
+
+    /// 57P01 or 25P04 once the session is to end.
     pub fn check(&self) -> Result<(), Error> {
         if self.terminated.load(Ordering::Acquire) { Err(self.error()) } else { Ok(()) }
     }
@@ -143,8 +151,14 @@ impl CancelHandle {
         if self.by_timeout.load(Ordering::Acquire) { "statement timeout" } else { "user request" }
     }
 
-    /// 57014, with the reason; 53200 for lack of memory; 57P01 for a session that is to end.
+    /// 57014, with the reason; 53200 for lack of memory; 57P01 or 25P04 for a session that is to end.
     pub fn error(&self) -> Error {
+        if self.by_transaction_timeout.load(Ordering::Acquire) {
+            return Error::new(
+                SqlState::TRANSACTION_TIMEOUT,
+                "terminating connection due to transaction timeout",
+            );
+        }
         if self.terminated.load(Ordering::Acquire) {
             let text = "terminating connection due to administrator command";
             return Error::new(SqlState::ADMIN_SHUTDOWN, text);

@@ -9,10 +9,11 @@ use isochrone_types::output::{OutputColumn, RowSink};
 use isochrone_types::{Datum, Error, text};
 
 /// They take precedence over the defaults of the role and the database, whose owner may be somebody else.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("standard_conforming_strings", "on"),
     ("search_path", "pg_catalog"),
     ("statement_timeout", "10s"),
+    ("transaction_timeout", "0"),
     ("default_transaction_read_only", "off"),
     ("application_name", "isochrone"),
     ("compute_query_id", "off"),

@@ -12,6 +12,7 @@ use super::{Settings, Values};
 #[derive(Clone, Debug)]
 pub(super) struct Frequent {
     statement_timeout: Option<Duration>,
+    transaction_timeout: Option<Duration>,
     idle_in_transaction_timeout: Option<Duration>,
     idle_session_timeout: Option<Duration>,
     lock_timeout: Option<Duration>,
@@ -32,6 +33,7 @@ impl Frequent {
         let level = get("default_transaction_isolation");
         Frequent {
             statement_timeout: timeout("statement_timeout"),
+            transaction_timeout: timeout("transaction_timeout"),
             idle_in_transaction_timeout: timeout("idle_in_transaction_session_timeout"),
             idle_session_timeout: timeout("idle_session_timeout"),
             lock_timeout: timeout("lock_timeout"),
@@ -51,6 +53,12 @@ impl Settings {
     /// `statement_timeout`, if set.
     pub fn statement_timeout(&self) -> Option<Duration> {
         self.frequent.statement_timeout
+    }
+
+    /// `transaction_timeout`, if set.
+    #[inline]
+    pub fn transaction_timeout(&self) -> Option<Duration> {
+        self.frequent.transaction_timeout
     }
 
     /// `idle_in_transaction_session_timeout`, if set.

@@ -189,6 +189,7 @@ impl Frontend {
                 ("search_path", "pg_catalog"),
                 ("client_encoding", "UTF8"),
                 ("statement_timeout", "0"),
+                ("transaction_timeout", "0"),
                 ("default_transaction_isolation", "read committed"),
                 ("default_transaction_read_only", "off"),
             ] {

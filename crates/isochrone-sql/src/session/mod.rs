@@ -34,6 +34,7 @@ mod control;
 mod copy;
 mod cursor;
 mod ddl;
+mod deadline;
 mod execute;
 pub(crate) mod frontend;
 pub(crate) mod function_call;

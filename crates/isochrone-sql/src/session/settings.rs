@@ -116,6 +116,7 @@ impl SessionSettings {
     pub fn changed(&mut self, txn: &Transaction) {
         self.report_locale(txn);
         self.user_changed(txn);
+        txn.follow_timeout(self);
         self.ctx.advisory.set_wait_max(self.lock_timeout());
         self.ctx
             .activity

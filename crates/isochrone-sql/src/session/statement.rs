@@ -16,6 +16,7 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::settings::Settings;
 
 use super::context::SessionContext;
+use super::deadline::Deadline;
 
 /// How much longer than its statement may last a COMMIT is waited for.
 pub(crate) const COMMIT_PATIENCE: Duration = Duration::from_millis(200);
@@ -35,15 +36,6 @@ pub(crate) struct CurrentStatement {
     pub unplanned_tables: Vec<u32>,
 }
 
-/// The timer of a statement, which ends with it.
-struct Deadline(tokio::task::JoinHandle<()>);
-
-impl Drop for Deadline {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 impl CurrentStatement {
     /// DL1: a statement arrives.
     pub fn begin(&mut self, ctx: &SessionContext, settings: &Settings) {
@@ -52,14 +44,8 @@ impl CurrentStatement {
         ctx.shared.slots.changed.store(false, Ordering::Relaxed);
         ctx.sequences.begin_attempt(false);
         let number = ctx.cancel.begin();
-        // In a task of its own, so that it reaches work that never waits.
-        self.deadline = settings.statement_timeout().map(|limit| {
-            let (cancel, timer) = (ctx.cancel.clone(), ctx.db.timer().sleep(limit));
-            Deadline(tokio::spawn(async move {
-                timer.await;
-                cancel.time_out(number);
-            }))
-        });
+        let start = |limit| Deadline::after(ctx, limit, move |cancel| cancel.time_out(number));
+        self.deadline = settings.statement_timeout().map(start);
     }
 
     pub fn end(&mut self, ctx: &SessionContext) {

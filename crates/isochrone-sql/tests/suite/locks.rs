@@ -290,6 +290,40 @@ async fn an_idle_session_ends() {
     assert_eq!(a.session.idle_end().expect("it may not last for ever").await.sqlstate.code(), "57P05");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_lasts_too_long_ends_its_session() {
+    let db = database();
+    let limited = async || {
+        let mut c = Client::new(&db).await;
+        c.ok("set transaction_timeout = '10s'").await;
+        c
+    };
+    let mut c = limited().await;
+    for sql in [
+        "select pg_sleep(6)",
+        "begin; select pg_sleep(6); commit and chain; select pg_sleep(6); commit",
+        "do $$ begin perform pg_sleep(6); commit; perform pg_sleep(6); end $$",
+        "begin; set local transaction_timeout = 0; select pg_sleep(60); commit",
+        "begin; select 1 / 0",
+        "rollback",
+    ] {
+        assert!(!c.run(sql).await.contains("25P04"), "{sql}");
+        assert!(
+            tokio::time::timeout(Duration::from_secs(60), c.session.terminated()).await.is_err(),
+            "{sql}"
+        );
+    }
+    for sql in [
+        "select pg_sleep(11)",
+        "begin; select pg_sleep(6); select pg_sleep(6)",
+        "set transaction_timeout = 0; begin; set local transaction_timeout = '1s'; select pg_sleep(2)",
+    ] {
+        assert!(limited().await.run(sql).await.contains("ERROR 25P04"), "{sql}");
+    }
+    c.ok("begin").await;
+    assert_eq!(c.session.terminated().await.sqlstate.code(), "25P04");
+}
+
 #[tokio::test]
 async fn locks_can_be_seen() {
     let (mut a, mut b) = two().await;

@@ -116,6 +116,13 @@ const STATEMENT_BEHAVIOR: &[Setting] = &[
         .unit(Unit::MILLISECONDS),
     integer("lock_timeout", "0", 0..=MAX, "How long a statement may wait for one lock.")
         .unit(Unit::MILLISECONDS),
+    integer(
+        "transaction_timeout",
+        "0",
+        0..=MAX,
+        "How long a transaction may last before its session is ended.",
+    )
+    .unit(Unit::MILLISECONDS),
     // pg_dump sets this to a value that is refused if pg_settings lists it.
     string("restrict_nonsystem_relation_kind", "", "The kinds of relations that queries may not use.")
         .check(checks::relation_kinds)

@@ -15,9 +15,10 @@ pub(crate) mod parents;
 mod past;
 pub(crate) mod savepoints;
 mod snapshot;
+mod timeout;
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::session_state::Characteristics;
@@ -40,6 +41,7 @@ use self::past::PastReads;
 use self::savepoints::Save;
 use super::AsOf;
 use super::context::SessionContext;
+use super::deadline::Deadline;
 use super::utility::Statement;
 
 /// The running transaction, and what the last one has left for the next.
@@ -60,6 +62,8 @@ pub(crate) struct Transaction {
     temporary: Option<Arc<TemporarySchema>>,
     /// The highest timestamp of what this session has committed or read (R25, and for reads of replicas).
     seen: Timestamp,
+    /// The timer of `transaction_timeout`.
+    deadline: Mutex<Option<Deadline>>,
 }
 
 /// The next transaction takes these over when it begins.
@@ -136,6 +140,7 @@ impl Transaction {
             saves: Vec::new(),
             temporary: None,
             seen: Timestamp::MIN,
+            deadline: Mutex::new(None),
             ctx,
         }
     }
@@ -224,6 +229,7 @@ impl Transaction {
             statements: 0,
             dead: false,
         });
+        self.start_timer(settings);
         self.mark_early_savepoints();
     }
 
@@ -253,6 +259,9 @@ impl Transaction {
     /// Rolls it back in the store and releases its table locks. Its status and modes stay, for a retry.
     pub fn discard(&mut self) {
         self.forget_early_state();
+        if self.status != TxnStatus::InBlock {
+            self.stop_timer();
+        }
         if let Some(txn) = self.active.take() {
             txn.kv.rollback();
             run_actions(&self.ctx.db, txn.ddl.on_rollback);

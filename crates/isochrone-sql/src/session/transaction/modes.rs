@@ -49,12 +49,14 @@ impl Transaction {
             Some(txn) => (self.modes.isolation, self.modes.read_only) = (txn.isolation, txn.read_only),
             None => settings.set_transaction_time(arrived),
         }
+        self.start_timer(settings);
     }
 
     /// Ends the effect of BEGIN.
     #[inline]
     pub fn end_explicit(&mut self) {
         self.status = TxnStatus::Idle;
+        self.stop_timer();
     }
 
     /// Prepares for SET TRANSACTION, which may also come outside BEGIN.

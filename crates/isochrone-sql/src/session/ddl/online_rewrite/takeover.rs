@@ -63,8 +63,9 @@ fn open(frontend: &Arc<Frontend>, record: &Record) -> Result<(Session, Statement
     let mut session = Session::new(ctx, settings, user);
     session.check_connect(record.roles[0])?;
     session.settings.changed(&session.txn);
-    // That timeout bounds the wait of a client.
-    for (name, value) in record.settings.iter().filter(|(name, _)| name != "statement_timeout") {
+    // These timeouts bound the wait of a client.
+    let timeouts = ["statement_timeout", "transaction_timeout"];
+    for (name, value) in record.settings.iter().filter(|(name, _)| !timeouts.contains(&&**name)) {
         session.set_initial(name, value)?;
     }
     if role != user {
