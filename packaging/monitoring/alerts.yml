@@ -107,6 +107,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An event of a change topic of {{ $labels.job }} was too large, and lacks values."
+      - alert: IsochroneSubscriptionFailing
+        expr: max by (job, subscription) (isochrone_subscription_failing) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The subscription {{ $labels.subscription }} of {{ $labels.job }} is held up by an error."
       - alert: IsochroneSlotLagging
         expr: min by (job, slot) (isochrone_slot_lag_seconds{slot!~"isochrone_topic_.*"}) > 3600
         for: 5m

@@ -47,6 +47,28 @@ pub struct Subscription {
     pub publications: Vec<String>,
     /// By oid: the LSN below which the table's copy has all commits.
     pub tables: BTreeMap<u32, u64>,
+    /// How many of its workers have failed.
+    pub errors: ErrorCounts,
+    /// As of its worker's last commit.
+    pub last_message: LastMessage,
+}
+
+/// Errors, by what the worker was doing.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct ErrorCounts {
+    /// While it applied changes.
+    pub applying: u64,
+    /// While tables were still to be copied.
+    pub copying: u64,
+}
+
+/// The times of the publisher's last message, in microseconds since 2000. They are 0 before the first.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub struct LastMessage {
+    /// By the publisher's clock.
+    pub sent: i64,
+    /// By the subscriber's.
+    pub received: i64,
 }
 
 /// The key of a subscription's record.
@@ -70,6 +92,11 @@ impl Subscription {
     /// Has it a field that earlier cluster versions lack?
     pub fn needs_version_3(&self) -> bool {
         self.skip != 0 || self.only_local
+    }
+
+    /// Whether it should run, and its last worker has failed.
+    pub fn is_failing(&self) -> bool {
+        self.enabled && !self.error.is_empty()
     }
 
     /// The origin of what it applies.
@@ -104,14 +131,21 @@ impl Subscription {
             .map(String::as_bytes)
             .chain([self.name.as_bytes(), &self.connection.0, self.slot.as_bytes(), self.error.as_bytes()])
             .for_each(|text| put_bytes(&mut out, text));
-        if self.needs_version_3() {
+        let (ErrorCounts { applying, copying }, LastMessage { sent, received }) =
+            (self.errors, self.last_message);
+        let health = [applying, copying, sent.cast_unsigned(), received.cast_unsigned()];
+        if self.needs_version_3() || health != [0; 4] {
             [self.skip, self.only_local.into()].into_iter().for_each(|n| put_u64(&mut out, n));
+        }
+        if health != [0; 4] {
+            health.into_iter().for_each(|n| put_u64(&mut out, n));
         }
         out.into()
     }
 
     fn decode(row: Bytes) -> Result<Subscription, Error> {
         let r = &mut Reader::new(row);
+        let later = |r: &mut Reader| if r.remaining() > 0 { r.u64() } else { Ok(0) };
         Ok(Subscription {
             oid: r.u32()?,
             database: r.u32()?,
@@ -125,8 +159,10 @@ impl Subscription {
             connection: Secret(r.key()?),
             slot: state::text(r)?,
             error: state::text(r)?,
-            skip: if r.remaining() > 0 { r.u64()? } else { 0 },
-            only_local: r.remaining() > 0 && r.u64()? == 1,
+            skip: later(r)?,
+            only_local: later(r)? == 1,
+            errors: ErrorCounts { applying: later(r)?, copying: later(r)? },
+            last_message: LastMessage { sent: later(r)?.cast_signed(), received: later(r)?.cast_signed() },
         })
     }
 

@@ -52,9 +52,6 @@ SELECT pid, false AS gss_authenticated, false AS encrypted FROM pg_stat_activity
 CREATE VIEW pg_stat_replication_slots AS
 SELECT slot_name FROM pg_replication_slots;
 
-CREATE VIEW pg_stat_subscription_stats AS
-SELECT subid, subname FROM pg_stat_subscription;
-
 CREATE VIEW pg_timezone_abbrevs AS
 SELECT * FROM pg_timezone_abbrevs();
 

@@ -126,18 +126,22 @@ fn secret(s: &Source, text: String) -> String {
     if s.names.snapshot.roles.is_superuser(s.names.role) { text } else { String::new() }
 }
 
-/// `pg_subscription` and `pg_stat_subscription`.
+/// `pg_subscription`, `pg_stat_subscription` and `pg_stat_subscription_stats`.
 pub(crate) async fn subscriptions(s: &Source<'_>) -> Rows {
     let mut rows = Vec::new();
     for x in Subscription::all(&**s.context.store).await? {
         let (holder, lsn) = (x.holder(s.db).await?, lsn_datum(Timestamp(x.position)));
         let is_shown = s.table.name == "pg_subscription" && s.names.snapshot.roles.is_superuser(s.names.role);
         let connection = if is_shown { x.connection.open(&s.db.secrets).await? } else { String::new() };
+        let [sent, received] = [x.last_message.sent, x.last_message.received]
+            .map(|us| (us != 0).then_some(Datum::Timestamptz(us)));
         rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: crate::ROLE_OID,
             subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp(x.skip)), subtwophasestate: "d", subsynccommit: "on",
             subconninfo: connection, subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
             subpublications: array(Type::Text, x.publications), pid: holder.map(|(_, pid)| pid),
-            received_lsn: lsn.clone(), latest_end_lsn: lsn));
+            received_lsn: lsn.clone(), latest_end_lsn: lsn, last_msg_send_time: sent.clone(), latest_end_time: sent,
+            last_msg_receipt_time: received, apply_error_count: x.errors.applying.cast_signed(),
+            sync_error_count: x.errors.copying.cast_signed()));
     }
     Ok(rows)
 }

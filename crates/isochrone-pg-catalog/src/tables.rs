@@ -85,6 +85,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_replication_origin_status", later!(crate::replication::origins)),
     ("pg_subscription", later!(crate::replication::subscriptions)),
     ("pg_stat_subscription", later!(crate::replication::subscriptions)),
+    ("pg_stat_subscription_stats", later!(crate::replication::subscriptions)),
     ("pg_subscription_rel", later!(crate::replication::pg_subscription_rel)),
     ("pg_policy", now!(crate::policies::pg_policy)),
     ("pg_depend", now!(crate::policies::pg_depend)),

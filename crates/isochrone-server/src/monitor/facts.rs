@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures_util::future::{join, try_join3};
+use futures_util::future::{join, try_join4};
 use isochrone_backup::health::BackupHealth;
 use isochrone_backup::job::Job;
 use isochrone_backup::schedule::Schedule;
 use isochrone_base::memory::Process;
 use isochrone_base::{NodeId, Timestamp};
 use isochrone_env::memory::ThisProcess;
+use isochrone_gateway::subscription::Subscription;
 use isochrone_host::running::Health as _;
 use isochrone_log::slots::Slot;
 use isochrone_node::Node;
@@ -52,7 +53,7 @@ impl NodeFacts {
     }
 }
 
-/// What the meta range holds about backups, slots and leases.
+/// What the meta range holds about backups, slots, subscriptions and leases.
 #[derive(Clone)]
 pub(crate) struct Records {
     /// When they were read.
@@ -60,6 +61,8 @@ pub(crate) struct Records {
     pub backups: BackupHealth,
     /// Without those of backups, which lag from one backup to the next by design.
     pub slots: Vec<Slot>,
+    /// For each name of a subscription, whether one of that name is failing, in any database.
+    pub subscriptions: BTreeMap<String, bool>,
     /// The nodes whose leases cannot be known to have ended.
     pub lingering: BTreeSet<NodeId>,
 }
@@ -114,13 +117,18 @@ impl Records {
     async fn read(node: &Node) -> Option<Records> {
         let liveness = &node.cluster.liveness;
         let store = liveness.is_renewed().then_some(&*node.store)?;
-        let all =
-            join(try_join3(Job::all(store), Schedule::all(store), Slot::all(store)), liveness.lingering());
+        let records =
+            try_join4(Job::all(store), Schedule::all(store), Slot::all(store), Subscription::all(store));
+        let all = join(records, liveness.lingering());
         let (records, lingering) = tokio::time::timeout(RECORDS_WAIT_MAX, all).await.ok()?;
-        let ((jobs, schedules, mut slots), lingering) = (records.ok()?, lingering.ok()?);
+        let ((jobs, schedules, mut slots, subscribed), lingering) = (records.ok()?, lingering.ok()?);
         slots.retain(|slot| !slot.is_for_backups());
         let backups = BackupHealth::of(&jobs, &schedules);
-        Some(Records { read: node.clock.physical(), backups, slots, lingering })
+        let mut subscriptions = BTreeMap::new();
+        for subscription in subscribed {
+            *subscriptions.entry(subscription.name.clone()).or_default() |= subscription.is_failing();
+        }
+        Some(Records { read: node.clock.physical(), backups, slots, subscriptions, lingering })
     }
 }
 

@@ -204,6 +204,11 @@ impl Page {
             "the estimated growth of the data since each replication slot fell behind",
             slots().map(|s| labelled("slot", &s.name, s.lag_bytes() as f64)),
         );
+        self.gauge(
+            "isochrone_subscription_failing",
+            "1 if an enabled subscription of this name is held up by an error",
+            records.subscriptions.iter().map(|(name, fails)| labelled("subscription", name, (*fails).into())),
+        );
     }
 }
 

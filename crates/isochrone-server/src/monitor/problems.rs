@@ -256,6 +256,12 @@ fn of_records(records: &Records) -> Vec<Problem> {
             "Start their consumers, or drop them with pg_drop_replication_slot.",
         ));
     }
+    let failing = records.subscriptions.iter().filter(|(_, is_failing)| **is_failing);
+    let failing = Vec::from_iter(failing.map(|(name, _)| format!("{name:?}")));
+    if !failing.is_empty() {
+        let what = format!("These subscriptions are held up by an error: {}.", listing(failing, ", "));
+        all.push(warning("IsochroneSubscriptionFailing", what, "Read the error in isochrone.jobs."));
+    }
     all
 }
 
@@ -352,7 +358,14 @@ mod tests {
             slot.position = hour(35);
             let mut backups = BackupHealth::default();
             (backups.last_success, backups.failed_statement) = (Some(hour(10)), failed);
-            Records { read: hour(now), backups, slots: vec![slot], lingering: Default::default() }
+            let subscriptions = [("sound".to_owned(), false)].into();
+            Records {
+                read: hour(now),
+                backups,
+                slots: vec![slot],
+                subscriptions,
+                lingering: Default::default(),
+            }
         };
         assert_eq!(of_records(&records(36, None)), []);
         let expected = ["IsochroneBackupOld", "IsochroneBackupFailed", "IsochroneSlotLagging"];
@@ -366,5 +379,8 @@ mod tests {
         let mut of_topic = records(36, None);
         of_topic.slots[0].name = Slot::name_for_topic(1, 2);
         assert_eq!(alerts(of_records(&of_topic)), ["IsochroneChangeTopicBehind"]);
+        let mut subscribed = records(36, None);
+        subscribed.subscriptions.insert("stuck".into(), true);
+        assert_eq!(alerts(of_records(&subscribed)), ["IsochroneSubscriptionFailing"]);
     }
 }

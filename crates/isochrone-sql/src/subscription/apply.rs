@@ -10,31 +10,32 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use isochrone_base::Timestamp;
 use isochrone_base::sync::lock;
-use isochrone_catalog::CatalogSnapshot;
+use isochrone_base::{Bytes, Timestamp, version};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::rows::RowCodec;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_changes::publisher::{Dial, Fields, Publisher, literal, malformed};
 use isochrone_gateway::database::Database;
-use isochrone_gateway::subscription::{Subscription, UNCOPIED};
-use isochrone_kv::Lock;
+use isochrone_gateway::subscription::{LastMessage, Subscription, UNCOPIED};
+use isochrone_kv::{BatchRead, Lock};
 use isochrone_log::lsn::{lsn_text, parse_lsn};
 use isochrone_log::origins::{Origin, SessionOrigin};
-use isochrone_syntax::ast::{
-    self, Assignment, CopySource, CopyStatement, Delete, Dml, Expr, ExprKind, Ident, IsTest, Literal,
-    Statement, TransactionControl, TypeName, Update, Utility,
-};
+use isochrone_syntax::ast::{self, CopySource, CopyStatement, Ident, Statement, TransactionControl, Utility};
 use isochrone_syntax::{builder, quoted};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState, Type};
 
+use super::read_ahead::ReadAhead;
+use super::relation::{Relation, own_rows, target};
 use crate::session::{Session, run_own};
 
 /// Between two status updates, and two commits at most while transactions keep arriving.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 /// So many of them without an answer end the connection.
 const SILENCE_MAX: u32 = 60;
+/// While nothing is applied, the time of the last message is stored this often, in microseconds.
+const IDLE_RECORD_EVERY_US: i64 = 10_000_000;
 /// After an error, so many transactions are committed one by one, so that those before the bad one get through.
 const ALONE_MAX: u32 = 1_000;
 
@@ -42,158 +43,16 @@ const ALONE_MAX: u32 = 1_000;
 const DEFER: Utility = Utility::SetConstraints { names: Vec::new(), deferred: true };
 const CHECK: Utility = Utility::SetConstraints { names: Vec::new(), deferred: false };
 
-/// A table of the publisher.
-struct Relation {
-    schema: String,
-    name: String,
-    /// Its identity is the whole row.
-    full: bool,
-    /// Names, and whether they are of the identity.
-    columns: Vec<(String, bool)>,
-}
-
-/// `None`: a large value that has not changed. `Some(None)`: NULL.
-type Tuple = Vec<Option<Option<String>>>;
-type Parameters<'a> = Vec<(Type, Option<&'a str>)>;
-
-/// The table here that has the name of one there.
-pub(super) fn target(
-    catalog: &CatalogSnapshot,
-    schema: &str,
-    name: &str,
-) -> Result<Arc<TableDescriptor>, Error> {
-    let found =
-        catalog.table(schema, name).map(|entry| entry.table.clone()).filter(|table| table.is_logged());
-    found.ok_or_else(|| {
-        Error::new(SqlState::UNDEFINED_TABLE, format!("table \"{schema}.{name}\" does not exist"))
-    })
-}
-
-/// Names a table with its partitions. Children by INHERITS get messages of their own.
-fn own_rows(table: &TableDescriptor) -> ast::Relation {
-    ast::Relation { name: builder::qualified(&table.schema, &table.name), only: !table.is_partitioned() }
-}
-
-impl Relation {
-    fn read(m: &mut Fields) -> Result<Relation, Error> {
-        let (schema, name, full, count) = (m.name()?, m.name()?, m.byte()? == b'f', m.number(2)?);
-        let column = |_| {
-            let (flags, name, _type) = (m.byte()?, m.name()?, m.number(8)?);
-            Ok((name, flags & 1 == 1))
-        };
-        Ok(Relation { schema, name, full, columns: (0..count).map(column).collect::<Result<_, Error>>()? })
-    }
-
-    /// The next row of a message, if it has one of these tags.
-    fn tuple(&self, m: &mut Fields, tags: &[u8]) -> Result<Option<Tuple>, Error> {
-        if !m.0.first().is_some_and(|tag| tags.contains(tag)) {
-            return Ok(None);
-        }
-        if m.byte().and(m.number(2))? != self.columns.len() as u64 {
-            return Err(malformed());
-        }
-        let value = |_| match m.byte()? {
-            b'u' => Ok(None),
-            b'n' => Ok(Some(None)),
-            b't' => Ok(Some(Some(m.value()?))),
-            _ => Err(malformed()),
-        };
-        (0..self.columns.len()).map(value).collect::<Result<_, _>>().map(Some)
-    }
-
-    /// The statement for an Insert, Update or Delete message; `None`: it changes nothing.
-    fn statement<'a>(
-        &self,
-        tag: u8,
-        table: &TableDescriptor,
-        old: &'a Tuple,
-        new: &'a Tuple,
-    ) -> Result<Option<(Dml, Parameters<'a>)>, Error> {
-        let primary =
-            Vec::from_iter(table.key_positions(&table.primary).into_iter().map(|at| &table.columns[at].name));
-        let by_primary =
-            primary.iter().all(|name| self.columns.iter().any(|(there, is_key)| there == *name && *is_key));
-        let (mut parameters, mut set, mut conditions) = (Parameters::new(), Vec::new(), Vec::new());
-        for ((name, is_key), (old, new)) in self.columns.iter().zip(old.iter().zip(new)) {
-            let lacks = || {
-                Error::new(
-                    SqlState::UNDEFINED_COLUMN,
-                    format!("table {} lacks the replicated column \"{name}\"", table.sql_name()),
-                )
-            };
-            let column = &table.columns[table.position_of(name).ok_or_else(lacks)?];
-            let mut parameter = |value: &'a Option<String>| {
-                parameters.push((column.ty, value.as_deref()));
-                Expr::from(ExprKind::Parameter(parameters.len() as u32))
-            };
-            // For triggers, every column that was sent counts as updated.
-            let stays = *is_key && old == new && table.triggers.list.is_empty();
-            if let Some(new) = new.as_ref().filter(|_| tag == b'I' || tag == b'U' && !stays) {
-                set.push((builder::target_column(name), parameter(new)));
-            }
-            if tag != b'I' && *is_key && (!by_primary || primary.contains(&name)) {
-                let old = old.as_ref().ok_or_else(malformed)?;
-                let is_null =
-                    |expr| ExprKind::Is { expr: Box::new(expr), negated: false, test: IsTest::Null }.into();
-                conditions.push(match (old, builder::column(name)) {
-                    (Some(_), value) => builder::equals(value, parameter(old)),
-                    // IS NULL also holds for a row of NULLs.
-                    (None, value) if column.ty.is_row() => {
-                        is_null(builder::cast(value, TypeName::built_in("text")))
-                    }
-                    (None, value) => is_null(value),
-                });
-            }
-        }
-        let name = builder::qualified(&table.schema, &table.name);
-        let mut condition = match conditions.len() {
-            _ if tag == b'I' => return Ok(Some((builder::insert_row(name, set), parameters))),
-            0 => return Err(malformed()),
-            1 => conditions.remove(0),
-            _ => ExprKind::And(conditions).into(),
-        };
-        if self.full && !by_primary {
-            // One of several equal rows.
-            let mut items = match table.is_partitioned() && table.has_row_id() {
-                true => vec![builder::column("tableoid"), builder::column("ctid")],
-                false => Vec::from_iter(primary.iter().map(|name| builder::column(name))),
-            };
-            let mut first = builder::select_from(items.clone(), Some(own_rows(table)), Some(condition));
-            first.limit = Some(ExprKind::Literal(Literal::Number("1".to_owned())).into());
-            let key = if items.len() == 1 {
-                items.remove(0)
-            } else {
-                ExprKind::Row { items, explicit: false }.into()
-            };
-            condition = builder::equals(key, ExprKind::Subquery(first).into());
-        }
-        let target = ast::Target { relation: own_rows(table), alias: None };
-        let (filter, returning) = (Some(condition), Vec::new());
-        let statement = match tag {
-            b'U' if set.is_empty() => return Ok(None),
-            b'U' => {
-                let assignments =
-                    set.into_iter().map(|(column, value)| Assignment::Column(column, value)).collect();
-                Dml::Update(Box::new(Update {
-                    with: None,
-                    target,
-                    assignments,
-                    from: Vec::new(),
-                    filter,
-                    returning,
-                }))
-            }
-            _ => Dml::Delete(Box::new(Delete { with: None, target, using: Vec::new(), filter, returning })),
-        };
-        Ok(Some((statement, parameters)))
-    }
-}
-
 struct Worker {
     db: Arc<Database>,
     session: Session,
     shared: Arc<SessionShared>,
     publisher: Publisher,
+    ahead: ReadAhead,
+    /// Without a time until the cluster can store it.
+    last_message: LastMessage,
+    /// So many more transactions are committed one by one.
+    alone: u32,
     /// As it is stored.
     subscription: Subscription,
     relations: BTreeMap<u64, Relation>,
@@ -223,6 +82,9 @@ pub(super) async fn run(
         session,
         applied_time: 0,
         publisher,
+        ahead: ReadAhead::default(),
+        last_message: subscription.last_message,
+        alone: if subscription.error.is_empty() && subscription.skip == 0 { 0 } else { ALONE_MAX },
         subscription,
         relations: BTreeMap::new(),
         arriving: None,
@@ -246,17 +108,41 @@ impl Worker {
         target(&self.db.catalog().current().of(self.subscription.database), schema, name)
     }
 
-    async fn execute(
-        &mut self,
-        statement: Statement,
-        parameters: &[(Type, Option<&str>)],
-    ) -> Result<(), Error> {
+    async fn begin(&mut self) -> Result<(), Error> {
         if !std::mem::replace(&mut self.open, true) {
             let begin = TransactionControl::Begin { modes: Default::default(), start: false };
             run_own(&mut self.session, Utility::Transaction(begin).into(), &[]).await?;
             run_own(&mut self.session, DEFER.into(), &[]).await?;
         }
+        Ok(())
+    }
+
+    async fn execute(
+        &mut self,
+        statement: Statement,
+        parameters: &[(Type, Option<&str>)],
+    ) -> Result<(), Error> {
+        self.begin().await?;
         run_own(&mut self.session, statement, parameters).await
+    }
+
+    /// Begins a batch: takes a snapshot, and tells the transaction which rows this message and the next ones change.
+    async fn announce(&mut self, present: &Bytes) -> Result<(), Error> {
+        self.begin().await?;
+        self.ahead.fill(&mut self.publisher);
+        let catalog = self.db.catalog().current().of(self.subscription.database);
+        let table_of = |id| {
+            let relation = self.relations.get(&id)?;
+            let table = target(&catalog, &relation.schema, &relation.name).ok()?;
+            let has_rows = self.subscription.tables.contains_key(&table.oid) && !table.is_partitioned();
+            Some((relation, RowCodec::new(&table).ok().filter(|_| has_rows)?))
+        };
+        let (keys, locks) = self.ahead.rows(present, self.alone > 0, self.session.settings(), table_of);
+        let batch = BatchRead { locks: &locks, ..BatchRead::keys(keys, Lock::Write) };
+        let txn = &mut self.session.transaction().kv;
+        txn.begin_statement();
+        txn.announce(batch).await;
+        Ok(())
     }
 
     /// Makes the checks that were put off.
@@ -275,12 +161,14 @@ impl Worker {
             return Err(Error::new(SqlState::OBJECT_IN_USE, "the subscription was changed meanwhile"));
         }
         next.error.clear();
+        next.last_message = self.last_message;
         next.skip = if next.skip < next.position { 0 } else { next.skip };
         let origin = Origin { time: self.applied_time, ..next.origin() };
         *lock(&self.shared.slots.origin) = Some(SessionOrigin { origin, claim: None });
         txn.put(key, Some(next.encode())).map_err(kv_error)?;
         self.execute(Utility::Transaction(TransactionControl::Commit { chain: false }).into(), &[]).await?;
         (self.subscription, self.open) = (next, false);
+        self.ahead.forget_announcement();
         Ok(())
     }
 
@@ -337,24 +225,22 @@ impl Worker {
             &Vec::from_iter(self.subscription.publications.iter().map(|name| quoted(name))).join(","),
         );
         let origin = if self.subscription.only_local { ", origin 'none'" } else { "" };
-        self.publisher
-.query(&format!(
-"START_REPLICATION SLOT {slot} LOGICAL {from} (proto_version '1', publication_names {names}{origin})"
-            ))
-            .await?;
-        let mut alone =
-            if self.subscription.error.is_empty() && self.subscription.skip == 0 { 0 } else { ALONE_MAX };
+        let options = format!("proto_version '1', publication_names {names}{origin}");
+        self.publisher.query(&format!("START_REPLICATION SLOT {slot} LOGICAL {from} ({options})")).await?;
         let (mut due, mut silence, mut flushed, mut overdue) =
             (self.db.timer().sleep(STATUS_EVERY), 0, self.applied, false);
         loop {
-            let arrived = self.publisher.0.receive().now_or_never();
+            let arrived = self.ahead.next(&mut self.publisher);
             // An old error goes once a whole interval has passed without one.
+            let is_outdated = !self.subscription.error.is_empty()
+                || self.last_message.received - self.subscription.last_message.received
+                    > IDLE_RECORD_EVERY_US;
             if self.arriving.is_none()
-                && (self.open && (arrived.is_none() || alone > 0)
-                    || overdue && (self.open || !self.subscription.error.is_empty()))
+                && (self.open && (arrived.is_none() || self.alone > 0)
+                    || overdue && (self.open || is_outdated))
             {
                 self.commit(Subscription { position: self.applied, ..self.subscription.clone() }).await?;
-                (overdue, alone) = (false, alone.saturating_sub(1));
+                (overdue, self.alone) = (false, self.alone.saturating_sub(1));
             }
             if !self.open {
                 flushed = self.applied;
@@ -379,7 +265,7 @@ impl Worker {
                 (due, silence, overdue) = (self.db.timer().sleep(STATUS_EVERY), silence + 1, true);
             }
             match message {
-                Some((b'd', body)) => self.data(&mut Fields(body)).await.map(|()| silence = 0)?,
+                Some((b'd', body)) => self.data(body).await.map(|()| silence = 0)?,
                 None | Some((b'N' | b'S', _)) if silence < SILENCE_MAX => {}
                 _ => {
                     return Err(Error::new(
@@ -407,12 +293,20 @@ impl Worker {
     }
 
     /// A keepalive, or a message of pgoutput.
-    async fn data(&mut self, m: &mut Fields) -> Result<(), Error> {
-        if let (b'k', sent) = (m.byte()?, m.number(8)?) {
-            self.applied = self.applied.max(if self.arriving.is_none() { sent } else { 0 });
+    async fn data(&mut self, body: Bytes) -> Result<(), Error> {
+        let m = &mut Fields(body.clone());
+        let (is_keepalive, position) = (m.byte()? == b'k', m.number(8)?);
+        if !is_keepalive {
+            let _end = m.number(8)?;
+        }
+        let sent = m.number(8)?.cast_signed();
+        if self.db.store().has_version(version::SUBSCRIPTION_HEALTH) {
+            self.last_message = LastMessage { sent, received: self.db.now() };
+        }
+        if is_keepalive {
+            self.applied = self.applied.max(if self.arriving.is_none() { position } else { 0 });
             return Ok(());
         }
-        let (_end, _time) = (m.number(8)?, m.number(8)?);
         match m.byte()? {
             b'B' => self.arriving = Some(m.number(8)?),
             b'C' => {
@@ -427,10 +321,12 @@ impl Worker {
             b'R' => _ = self.relations.insert(m.number(4)?, Relation::read(m)?),
             tag @ (b'I' | b'U' | b'D') => {
                 let Some((relation, table)) = self.relation(m)? else { return Ok(()) };
-                let (old, new) = (relation.tuple(m, b"KO")?, relation.tuple(m, b"N")?);
-                let (old, new) =
-                    old.as_ref().or(new.as_ref()).zip(new.as_ref().or(old.as_ref())).ok_or_else(malformed)?;
-                if let Some((statement, parameters)) = relation.statement(tag, &table, old, new)? {
+                let (old, new) = relation.rows(m)?;
+                let statement = relation.statement(tag, &table, old.as_ref().unwrap_or(&new), &new)?;
+                if let Some((statement, parameters)) = statement {
+                    if !self.ahead.is_announced() {
+                        self.announce(&body).await?;
+                    }
                     self.execute(Statement::Dml(statement), &parameters).await?;
                 }
             }

@@ -7,6 +7,8 @@
 //! After an error the worker notes it, and some gateway begins again within seconds.
 
 mod apply;
+mod read_ahead;
+mod relation;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +124,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         let mut publisher =
             Publisher::connect(frontend.dial.as_ref(), &new.connection.open(&db.secrets).await?).await?;
         let local = |(schema, name): (String, String)| {
-            Ok((apply::target(&names.snapshot, &schema, &name)?.oid, if copy { UNCOPIED } else { 0 }))
+            Ok((relation::target(&names.snapshot, &schema, &name)?.oid, if copy { UNCOPIED } else { 0 }))
         };
         new.tables = publisher
             .tables(&new.publications)
@@ -146,8 +148,11 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         let tables = |now: &Subscription| {
             new.tables.iter().map(|(oid, lsn)| (*oid, *now.tables.get(oid).unwrap_or(lsn))).collect()
         };
-        old.change(store, |now| Subscription { position: now.position, tables: tables(&now), ..new.clone() })
-            .await?;
+        old.change(store, |now| {
+            let Subscription { position, errors, last_message, .. } = now;
+            Subscription { position, errors, last_message, tables: tables(&now), ..new.clone() }
+        })
+        .await?;
     }
     db.jobs().start(Box::pin(work(frontend.clone(), database, new.key())));
     Ok(())
@@ -211,7 +216,14 @@ async fn work(frontend: Arc<Frontend>, database: u32, key: Key) -> Result<(), Er
             sqlstate = e.sqlstate.code(),
             "a subscription is held up: see isochrone.jobs"
         );
-        return subscription.change(store, |now| Subscription { error: e.message.to_string(), ..now }).await;
+        let counts = store.has_version(version::SUBSCRIPTION_HEALTH);
+        let note = |mut now: Subscription| {
+            let is_copying = now.tables.values().any(|lsn| *lsn == UNCOPIED);
+            *(if is_copying { &mut now.errors.copying } else { &mut now.errors.applying }) +=
+                u64::from(counts);
+            Subscription { error: e.message.to_string(), ..now }
+        };
+        return subscription.change(store, note).await;
     }
 }
 

@@ -179,6 +179,9 @@ impl Session {
         }
         let is_alone = self.nesting.is_alone() && self.current.window_end.is_none();
         let keeps_writes = !nested && !self.txn.has_savepoints();
+        // The statements of a subscription's batch have one snapshot, as the rows of one UPDATE do.
+        let is_in_batch =
+            !nested && self.ctx.shared.slots.is_applying.load(std::sync::atomic::Ordering::Relaxed);
         let txn = self.transaction();
         if txn.read_only && planned.writes.is_some() {
             return Err(Error::new(
@@ -189,7 +192,9 @@ impl Session {
         if let Some(stable) = stable {
             txn.kv.resume_statement(stable.snapshot); // NE4
         } else {
-            txn.kv.begin_statement();
+            if !is_in_batch || planned.valid_from > txn.kv.read_ts() {
+                txn.kv.begin_statement();
+            }
             // A shared snapshot may be older than the last change of a table (LA5).
             if nested && planned.valid_from > txn.kv.read_ts() && txn.isolation == Isolation::ReadCommitted {
                 txn.kv.take_postponed_locks().await.map_err(kv_error)?;

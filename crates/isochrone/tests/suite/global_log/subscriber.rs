@@ -1,6 +1,8 @@
 //! How a subscription applies rows. The publisher is another database of the same server.
 
 use super::*;
+use crate::common::cluster::Cluster;
+use crate::common::eventually;
 
 /// Gives sessions of the publisher and of the subscriber. The passphrase of the former is `hush-hush`.
 async fn subscribe(server: &Server, schema: &str, only_here: &str) -> (Client, Client) {
@@ -57,9 +59,16 @@ async fn a_transaction_that_fails_can_be_skipped() {
     run(&there, "INSERT INTO t VALUES (1)\nINSERT INTO t VALUES (2), (3)\nINSERT INTO t VALUES (4)").await;
     let error = "SELECT substring(error FROM 'finished at ([0-9A-F/]+)') FROM isochrone.jobs";
     until(&here, &format!("SELECT ({error}) IS NOT NULL, count(*) FROM t"), "t|2").await;
+    let health =
+        "SELECT apply_error_count > 0, sync_error_count, last_msg_receipt_time > now() - interval '1 h'
+        FROM pg_stat_subscription_stats JOIN pg_stat_subscription USING (subid)";
+    assert_eq!(answer(&here, health).await, "t|0|t");
+    let failing = || common::metric(&server, "isochrone_subscription_failing{subscription=\"s\"}");
+    eventually(failing, |value| *value == Some(1.0)).await;
     run(&here, &format!("ALTER SUBSCRIPTION s SKIP (lsn = '{}')", answer(&here, error).await)).await;
     until(&here, "SELECT id FROM t ORDER BY id", "1\n3\n4").await;
     assert_eq!(answer(&here, "SELECT subskiplsn FROM pg_subscription").await, "0/0");
+    eventually(failing, |value| *value == Some(0.0)).await;
     assert_eq!(answer(&here, "ALTER SUBSCRIPTION s SKIP (lsn = '0/1')").await, "22023");
 }
 
@@ -96,4 +105,42 @@ async fn partitions_are_published_as_their_root_and_divided_anew() {
     until(&here, "SELECT k, v FROM rest ORDER BY k", "2|a\n2|a\n3|b").await;
     run(&there, "TRUNCATE t").await;
     until(&here, "SELECT count(*) FROM t", "0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rows_are_applied_without_a_round_trip_for_each() {
+    const ROWS: usize = 3_000;
+    let ((_dir, publisher, there), cluster) = (start().await, Cluster::start(&[]).await);
+    let here = cluster.connect(1).await;
+    let schema = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u (id text PRIMARY KEY)";
+    run(&there, &format!("{schema}\nCREATE PUBLICATION p FOR ALL TABLES")).await;
+    let subscribe = format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION p", url(publisher.sql));
+    run(&here, &format!("{schema}\n{subscribe}")).await;
+    until(&here, "SELECT count(*) FROM pg_subscription_rel WHERE srsubstate = 'r'", "2").await;
+    let calls = || {
+        let of = |node| common::http_get(cluster.local.node(node).http, "/metrics").1;
+        let pages = Vec::from_iter(cluster.nodes().into_iter().map(of));
+        let lines = pages.iter().flat_map(|page| page.lines());
+        let sent =
+            lines.filter(|line| line.starts_with("isochrone_net_frames_total") && line.contains("out"));
+        sent.map(|line| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap()).sum::<usize>()
+    };
+    let scattered = format!("SELECT g * 7919 % {ROWS} FROM generate_series(1, {ROWS}) g");
+    // Whichever node applies, it is away from one of these leaders.
+    for leader in [2, 3] {
+        for shard in answer(&here, "SELECT shard FROM isochrone.shards").await.lines() {
+            run(&here, &format!("ALTER SHARD {shard} TRANSFER LEADER TO {leader}")).await;
+        }
+        for change in [
+            format!("INSERT INTO t {scattered}; INSERT INTO u SELECT md5(id::text) FROM t"),
+            "UPDATE t SET n = id".to_owned(),
+            "DELETE FROM t; DELETE FROM u".to_owned(),
+        ] {
+            let before = calls();
+            run(&there, &change).await;
+            let state = "SELECT count(*), sum(n), (SELECT count(*) FROM u) FROM t";
+            until(&cluster.connect(leader).await, state, &answer(&there, state).await).await;
+            assert!(calls() - before < ROWS, "{} messages for {change}", calls() - before);
+        }
+    }
 }
