@@ -137,6 +137,8 @@ pub const PARENT_GATES: u32 = 4;
 pub const ROLE_COMMENTS: u32 = 4;
 /// A subscription counts its errors, and records when its publisher has last sent a message.
 pub const SUBSCRIPTION_HEALTH: u32 = 4;
+/// The catalog and its definitions may have what PostgreSQL 16 to 18 added.
+pub const POSTGRES_18: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

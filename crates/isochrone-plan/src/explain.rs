@@ -199,10 +199,12 @@ impl Printer<'_> {
     fn statement(&mut self, kind: &PlanKind, depth: usize) -> usize {
         let (operation, exprs): (_, Vec<&Exprs>) = match kind {
             PlanKind::Query { node, .. } => return self.node(node, depth),
-            PlanKind::Insert(p) => ("Insert", p.returning.iter().collect()),
-            PlanKind::Update(p) => ("Update", p.returning.iter().chain([&p.values]).collect()),
-            PlanKind::Delete(p) => ("Delete", p.returning.iter().collect()),
-            PlanKind::Merge(_) => ("Merge", Vec::new()),
+            PlanKind::Insert(p) => ("Insert", p.returning.iter().map(|r| &r.exprs).collect()),
+            PlanKind::Update(p) => {
+                ("Update", p.returning.iter().map(|r| &r.exprs).chain([&p.values]).collect())
+            }
+            PlanKind::Delete(p) => ("Delete", p.returning.iter().map(|r| &r.exprs).collect()),
+            PlanKind::Merge(p) => ("Merge", p.returning.iter().map(|r| &r.exprs).collect()),
         };
         let (root, name) = (kind.root(), kind.writer().map_or("", |writer| &writer.table.name));
         let step = Step::titled("ModifyTable", format!("{operation} {}", on(name, name)));

@@ -422,6 +422,7 @@ fn plan_part(
     planner: &mut physical::build::Planner,
     bound: Bound,
 ) -> Result<(PlanKind, Option<Vec<OutputColumn>>), Error> {
+    let returned = bound.returning().map(|returning| planner.returned_columns(returning));
     Ok(match bound {
         Bound::Query(q) => {
             let columns = q
@@ -445,18 +446,9 @@ fn plan_part(
                 q.out.iter().map(|o| physical::build::slot(&node.cols, o.col)).collect::<Result<_, _>>()?;
             (PlanKind::Query { node: Box::new(node), slots }, Some(columns))
         }
-        Bound::Insert(i) => {
-            let columns = writes::dml::returning_columns(planner, i.returning.as_deref());
-            (PlanKind::Insert(Box::new(planner.insert(*i)?)), columns)
-        }
-        Bound::Update(u) => {
-            let columns = writes::dml::returning_columns(planner, u.returning.as_deref());
-            (PlanKind::Update(Box::new(planner.update(*u)?)), columns)
-        }
-        Bound::Merge(m) => (PlanKind::Merge(Box::new(planner.merge(*m)?)), None),
-        Bound::Delete(d) => {
-            let columns = writes::dml::returning_columns(planner, d.returning.as_deref());
-            (PlanKind::Delete(Box::new(planner.delete(*d)?)), columns)
-        }
+        Bound::Insert(i) => (PlanKind::Insert(Box::new(planner.insert(*i)?)), returned),
+        Bound::Update(u) => (PlanKind::Update(Box::new(planner.update(*u)?)), returned),
+        Bound::Delete(d) => (PlanKind::Delete(Box::new(planner.delete(*d)?)), returned),
+        Bound::Merge(m) => (PlanKind::Merge(Box::new(planner.merge(*m)?)), returned),
     })
 }

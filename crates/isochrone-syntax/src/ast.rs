@@ -8,6 +8,7 @@
 mod ddl;
 mod dml;
 mod expr;
+mod json;
 mod names;
 mod query;
 mod utility;
@@ -15,6 +16,7 @@ mod utility;
 pub use self::ddl::*;
 pub use self::dml::*;
 pub use self::expr::*;
+pub use self::json::*;
 pub use self::names::*;
 pub use self::query::*;
 pub use self::utility::*;

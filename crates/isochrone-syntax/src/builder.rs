@@ -58,7 +58,7 @@ pub fn target_column(name: &str) -> TargetColumn {
 
 /// `INSERT INTO table source`, or without a source DEFAULT VALUES.
 pub fn insert(table: ObjectName, source: Option<Box<Query>>) -> Box<Insert> {
-    let (target, columns, returning) = (target(table), Vec::new(), Vec::new());
+    let (target, columns, returning) = (target(table), Vec::new(), Default::default());
     Box::new(Insert { with: None, target, columns, overriding: None, source, on_conflict: None, returning })
 }
 

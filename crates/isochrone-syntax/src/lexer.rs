@@ -3,7 +3,7 @@
 //! The lexer neither allocates nor fails, so it also serves those who only look over a text. What cannot be
 //! read becomes a token of the kind [`Kind::Invalid`], which the parser reports when it gets there.
 //!
-//! Beyond PostgreSQL 15, digits may be grouped by underscores, and `a!=-1` and `a=~b` need no blank.
+//! Beyond PostgreSQL, `a!=-1` and `a=~b` need no blank.
 
 mod quoted;
 
@@ -114,6 +114,16 @@ impl<'a> Iterator for Lexer<'a> {
             crate::compile::step();
         }
         Some(Token { kind, text: &self.text[start..self.at], start: start as u32 })
+    }
+}
+
+/// The base of a number that begins with `0x`, `0o` or `0b`.
+pub fn radix_of(number: &str) -> Option<u32> {
+    match number.as_bytes() {
+        [b'0', b'x' | b'X', ..] => Some(16),
+        [b'0', b'o' | b'O', ..] => Some(8),
+        [b'0', b'b' | b'B', ..] => Some(2),
+        _ => None,
     }
 }
 
@@ -274,6 +284,18 @@ impl<'a> Lexer<'a> {
     }
 
     fn number(&mut self) -> Kind {
+        if let Some(radix) = radix_of(&self.text[self.at..]) {
+            let (start, is_digit) = (self.at, |b: u8| char::from(b).is_digit(radix));
+            self.at += 2;
+            while is_digit(self.peek(0)) || self.peek(0) == b'_' && is_digit(self.peek(1)) {
+                self.at += 1;
+            }
+            if self.at > start + 2 && !is_in_word(self.peek(0)) {
+                return Kind::Number;
+            }
+            self.skip_while(is_in_word);
+            return Kind::Invalid(Fault::JunkAfterNumber);
+        }
         self.digits();
         if self.peek(0) == b'.' && self.peek(1) != b'.' {
             self.at += 1;

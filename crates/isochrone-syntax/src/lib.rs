@@ -2,7 +2,7 @@
 //!
 //!     text --[lexer]--> tokens --[parser]--> tree ([`ast`]) --[print]--> text
 //!
-//! The grammar is that of PostgreSQL 15, and of our own statements. [`stack`] gives deep statements a stack
+//! The grammar is that of PostgreSQL 18 with the keywords of 15, and of our own statements. [`stack`] gives deep statements a stack
 //! that holds them, and [`compile`] lets parsing, binding and planning be cancelled.
 //!
 //! This crate knows no catalog and starts no task.

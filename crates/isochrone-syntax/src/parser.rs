@@ -21,6 +21,7 @@ mod dml;
 mod earlier;
 mod expr;
 mod from;
+mod json;
 mod names;
 mod operands;
 mod query;

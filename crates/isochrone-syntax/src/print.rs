@@ -6,6 +6,7 @@
 mod ddl;
 mod dml;
 mod expr;
+mod json;
 mod names;
 mod query;
 mod utility;

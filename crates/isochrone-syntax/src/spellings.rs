@@ -5,8 +5,8 @@ pub mod ddl;
 use isochrone_types::IntervalFields;
 
 use crate::ast::{
-    Discard, Exclusion, FrameUnits, IsTest, IsolationLevel, JoinKind, LikeKind, LockStrength, Overriding,
-    SetOperator, TableLockMode,
+    Discard, Exclusion, FrameUnits, IsTest, IsolationLevel, JoinKind, JsonBehavior, JsonKind, JsonWrapper,
+    LikeKind, LockStrength, MergeCase, Overriding, SetOperator, TableLockMode,
 };
 
 /// The first spelling of a value in its table.
@@ -99,4 +99,40 @@ pub const TABLE_LOCK_MODES: [(&str, TableLockMode); 8] = [
     ("SHARE ROW EXCLUSIVE MODE", TableLockMode::ShareRowExclusive),
     ("EXCLUSIVE MODE", TableLockMode::Exclusive),
     ("ACCESS EXCLUSIVE MODE", TableLockMode::AccessExclusive),
+];
+
+pub const MERGE_CASES: [(&str, MergeCase); 4] = [
+    ("MATCHED", MergeCase::Matched),
+    ("NOT MATCHED BY SOURCE", MergeCase::NotMatchedBySource),
+    ("NOT MATCHED BY TARGET", MergeCase::NotMatchedByTarget),
+    ("NOT MATCHED", MergeCase::NotMatchedByTarget),
+];
+
+pub const JSON_KINDS: [(&str, JsonKind); 4] = [
+    ("VALUE", JsonKind::Value),
+    ("SCALAR", JsonKind::Scalar),
+    ("ARRAY", JsonKind::Array),
+    ("OBJECT", JsonKind::Object),
+];
+
+pub const JSON_WRAPPERS: [(&str, JsonWrapper); 8] = [
+    ("WITHOUT WRAPPER", JsonWrapper::Without),
+    ("WITHOUT ARRAY WRAPPER", JsonWrapper::Without),
+    ("WITH CONDITIONAL WRAPPER", JsonWrapper::Conditional),
+    ("WITH CONDITIONAL ARRAY WRAPPER", JsonWrapper::Conditional),
+    ("WITH UNCONDITIONAL WRAPPER", JsonWrapper::Unconditional),
+    ("WITH UNCONDITIONAL ARRAY WRAPPER", JsonWrapper::Unconditional),
+    ("WITH WRAPPER", JsonWrapper::Unconditional),
+    ("WITH ARRAY WRAPPER", JsonWrapper::Unconditional),
+];
+
+pub const JSON_BEHAVIORS: [(&str, JsonBehavior); 8] = [
+    ("ERROR", JsonBehavior::Error),
+    ("NULL", JsonBehavior::Null),
+    ("TRUE", JsonBehavior::True),
+    ("FALSE", JsonBehavior::False),
+    ("UNKNOWN", JsonBehavior::Unknown),
+    ("EMPTY ARRAY", JsonBehavior::EmptyArray),
+    ("EMPTY OBJECT", JsonBehavior::EmptyObject),
+    ("EMPTY", JsonBehavior::EmptyArray),
 ];

@@ -4,8 +4,9 @@
 
 use crate::ast::{
     Assignment, Call, ConflictAction, ConflictTarget, Dml, Expr, ExprKind, FrameBound, FromItem, Grouping,
-    Ident, JoinCondition, MergeAction, ObjectName, OnConflict, Over, Query, QueryBody, Select, SelectItem,
-    SortKey, Source, Step, Target, TargetColumn, TypeName, Window, With,
+    Ident, JoinCondition, JsonBehavior, JsonClauses, JsonColumn, MergeAction, ObjectName, OnConflict, Over,
+    Query, QueryBody, Returning, Select, SelectItem, SortKey, Source, Step, Target, TargetColumn, TypeName,
+    Window, With,
 };
 use crate::compile;
 
@@ -136,10 +137,41 @@ impl Walk for Call {
         v.call(self);
         v.name(&mut self.name);
         self.args.iter_mut().for_each(|argument| argument.value.walk(v));
-        walk!(v: self.order_by, self.within_group, self.filter);
+        walk!(v: self.order_by, self.within_group, self.filter, self.json);
         if let Some(Over::Window(window)) = &mut self.over {
             window.walk(v);
         }
+    }
+}
+
+impl Walk for JsonClauses {
+    fn walk(&mut self, v: &mut dyn Visitor) {
+        self.returning.iter_mut().for_each(|returning| returning.ty.walk(v));
+        walk!(v: self.on_empty, self.on_error);
+    }
+}
+
+impl Walk for JsonBehavior {
+    fn walk(&mut self, v: &mut dyn Visitor) {
+        if let JsonBehavior::Default(value) = self {
+            value.walk(v);
+        }
+    }
+}
+
+impl Walk for JsonColumn {
+    fn walk(&mut self, v: &mut dyn Visitor) {
+        match self {
+            JsonColumn::Ordinality(_) => {}
+            JsonColumn::Value { clauses, .. } => clauses.walk(v),
+            JsonColumn::Nested(rows) => rows.columns.walk(v),
+        }
+    }
+}
+
+impl Walk for Returning {
+    fn walk(&mut self, v: &mut dyn Visitor) {
+        self.items.walk(v);
     }
 }
 
@@ -226,6 +258,11 @@ impl Walk for FromItem {
                     function.columns.iter_mut().flat_map(|c| &mut c.collation).for_each(|name| v.name(name));
                 }
             }
+            Source::JsonTable(table) => {
+                table.document.walk(v);
+                table.passing.iter_mut().for_each(|argument| argument.value.walk(v));
+                table.rows.columns.walk(v);
+            }
             Source::Join(join) => {
                 walk!(v: join.left, join.right);
                 if let JoinCondition::On(condition) = &mut join.condition {
@@ -255,6 +292,7 @@ impl Walk for Dml {
                         MergeAction::Insert { columns, values, .. } => walk!(v: columns, values),
                     }
                 }
+                s.returning.walk(v);
             }
             Dml::Call(call) => call.walk(v),
         }

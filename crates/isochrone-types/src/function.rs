@@ -38,6 +38,7 @@ mod ranges;
 mod regexp;
 mod registry;
 pub mod sets;
+pub mod sql_json;
 mod strings;
 #[cfg(test)]
 mod tests;

@@ -258,7 +258,7 @@ pub(crate) fn locker(x: &Exec<'_>) -> i64 {
     i64::from((x.txn.id().0 as i32 & i32::MAX).max(1))
 }
 
-/// ON CONFLICT DO UPDATE of one row; `None`: its WHERE says no.
+/// ON CONFLICT DO UPDATE of one row: what it was, and what it is. `None`: its WHERE says no.
 pub(crate) async fn update(
     p: &InsertPlan,
     Existing { key, locked }: Existing,
@@ -266,7 +266,7 @@ pub(crate) async fn update(
     (set, exprs, filter): (&[usize], &Exprs, Option<&Exprs>),
     (touched, before): (&Touched, Option<Savepoint>),
     x: &mut Exec<'_>,
-) -> Result<Option<Vec<Datum>>, Error> {
+) -> Result<Option<[Vec<Datum>; 2]>, Error> {
     if touched.contains(&key, x)? || x.written_by_statement(&key)? {
         return Err(affected_twice());
     }
@@ -300,10 +300,12 @@ pub(crate) async fn update(
     }
     if x.plan.calls {
         let change = Change { writer: &p.writer, event: Event::Update, set };
-        return Ok(row_by_row::write(change, checks, &key, &old, Some(&mut new), x).await?.then_some(new));
+        return Ok(row_by_row::write(change, checks, &key, &old, Some(&mut new), x)
+            .await?
+            .then_some([old, new]));
     }
     check_row(&p.writer, checks, &mut new, x)?;
     let all: Vec<usize> = (1..=p.writer.indexes.len()).collect();
     replace_row(&p.writer, &all, true, &key, &old, &new, x).await?;
-    Ok(Some(new))
+    Ok(Some([old, new]))
 }

@@ -5,7 +5,7 @@
 //! A row that changed between being found and being locked is judged again by what it is now
 //! ([`crate::writes::targets`]).
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 
 use isochrone_base::row::ColumnSet;
 use isochrone_base::{Key, Value};
@@ -21,6 +21,7 @@ use isochrone_plan::node::Exprs;
 use isochrone_plan::scalar::eval::{RowRef, eval};
 use isochrone_plan::table::TableWriter;
 use isochrone_plan::writes::check::CheckKind;
+use isochrone_plan::writes::returning::Returning;
 use isochrone_plan::{DeletePlan, PlanKind, UpdatePlan};
 use isochrone_sched::Wait;
 use isochrone_types::spill::RowStore;
@@ -73,19 +74,41 @@ impl Rounds {
     }
 }
 
+/// A row before and after a change.
+pub(crate) type Versions<'a> = [Option<&'a [Datum]>; 2];
+
+/// What RETURNING is evaluated over.
+pub(crate) fn with_versions<'r>(
+    returning: &Returning,
+    row: &'r [Datum],
+    versions: Versions,
+) -> Cow<'r, [Datum]> {
+    let Some(width) = returning.version_width else { return row.into() };
+    let mut whole = row.to_vec();
+    for version in versions {
+        let end = whole.len() + width;
+        whole.extend_from_slice(version.unwrap_or_default());
+        whole.resize(end, Datum::Null);
+        whole.push(version.map(|_| true).into());
+    }
+    whole.into()
+}
+
 /// The rows of RETURNING, if there are any.
 #[derive(Default)]
 pub(crate) struct Returned(pub Option<Box<RowStore>>);
 
 impl Returned {
+    /// Evaluates RETURNING for a row, which had and has these versions.
     pub(crate) async fn add(
         &mut self,
-        returning: Option<&Exprs>,
+        returning: Option<&Returning>,
         row: &[Datum],
+        versions: Versions<'_>,
         x: &mut Exec<'_>,
     ) -> Result<(), Error> {
         let Some(returning) = returning else { return Ok(()) };
-        let values = x.exprs(returning, row).await?;
+        let values = x.exprs(&returning.exprs, &with_versions(returning, row, versions)).await?;
         self.push(values, x)
     }
 
@@ -395,7 +418,7 @@ async fn update(p: &UpdatePlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Err
                 for (at, s) in p.slots.iter().enumerate() {
                     input[*s] = new[at].clone();
                 }
-                returned.add(p.returning.as_ref(), &input, x).await?;
+                returned.add(p.returning.as_ref(), &input, [Some(&old), Some(&new)], x).await?;
             }
             changed += 1;
             // The scan may yet come to where a row has moved.
@@ -477,7 +500,7 @@ async fn delete(p: &DeletePlan, x: &mut Exec<'_>) -> Result<(u64, Returned), Err
                     None => continue,
                 }
             };
-            returned.add(p.returning.as_ref(), &input, x).await?;
+            returned.add(p.returning.as_ref(), &input, [Some(&old), None], x).await?;
             changed += 1;
             // The scan may yet come to where a row has moved.
             if p.streaming && moved_to.is_none() {

@@ -37,7 +37,7 @@ pub(crate) fn run<'a>(
         let writer = &mut Writer::new(members);
         let result = match kind {
             PlanKind::Insert(p) => Box::pin(insert::run(p, writer, x)).await?,
-            PlanKind::Merge(p) => (Box::pin(change::merge(p, writer, x)).await?, Returned::default()),
+            PlanKind::Merge(p) => Box::pin(change::merge(p, writer, x)).await?,
             _ => Box::pin(change::run(kind, writer, x)).await?,
         };
         cascade::finish(root, x).await.map(|()| result)

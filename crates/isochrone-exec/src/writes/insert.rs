@@ -28,7 +28,7 @@ use crate::constraints::claims::{self, AHEAD_ROWS_MIN};
 use crate::operators::ops::Op;
 use crate::triggers::Change;
 use crate::writes::conflict::{self, Existing, Touched, many};
-use crate::writes::dml::{Returned, Rounds, check_row, check_violation};
+use crate::writes::dml::{Returned, Rounds, check_row, check_violation, with_versions};
 use crate::writes::moves;
 
 /// Turns the number that a new row has drawn into its row id, if its table has such ids.
@@ -158,13 +158,13 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, Return
         }
     }
     let Insertion { changed, mut returned, before, mut later, .. } = insertion;
-    if let Some(before) = before.filter(|_| p.returning.is_some()) {
+    if let Some((before, returning)) = before.zip(p.returning.as_ref()) {
         x.txn.hide(before);
         let mut at = 0;
         while let Some(batch) = later.next(&mut at)? {
             for r in 0..batch.len() {
                 x.pause(1).await?;
-                returned.add(p.returning.as_ref(), &batch.row(r), x).await?;
+                returned.push(x.exprs(&returning.exprs, &batch.row(r)).await?, x)?;
             }
         }
         x.txn.show();
@@ -180,7 +180,7 @@ pub(crate) fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
         return false;
     }
     // `currval` gives the value that its own row has drawn.
-    let mut is_volatile = p.returning.iter().flat_map(|r| &r.exprs).any(|e| e.is_volatile());
+    let mut is_volatile = p.returning.iter().flat_map(|r| &r.exprs.exprs).any(|e| e.is_volatile());
     if let Some(ConflictAction::Update { exprs, filter, .. }) = p.conflict.as_ref().map(|c| &c.action) {
         for list in filter.iter().chain([exprs]).filter(|_| !p.defaults.reserve.is_empty()) {
             list.visit(&mut |e| is_volatile |= e.is_volatile());
@@ -281,14 +281,15 @@ impl Insertion<'_> {
             (Some(conflict), _) => Box::pin(conflict::find(p, conflict, &row, x)).await?,
         };
         let action = p.conflict.as_ref().map(|c| &c.action);
-        let mut xmax = 0;
+        let (mut xmax, mut old) = (0, None);
         if let Some(existing) = existing {
             let Some(ConflictAction::Update { set, exprs, filter }) = action else { return Ok(()) };
             let (action, state) = ((&set[..], exprs, filter.as_ref()), (&self.touched, self.before));
-            let Some(new) = Box::pin(conflict::update(p, existing, &row, action, state, x)).await? else {
+            let Some([was, new]) = Box::pin(conflict::update(p, existing, &row, action, state, x)).await?
+            else {
                 return Ok(());
             };
-            (row, xmax) = (new, conflict::locker(x));
+            (old, row, xmax) = (Some(was), new, conflict::locker(x));
         } else {
             for (kind, check) in &p.checks[early_checks(p)..] {
                 if Box::pin(x.exprs(check, &row)).await?[0].as_bool() == Some(false) {
@@ -310,13 +311,12 @@ impl Insertion<'_> {
             self.touched.insert(p.writer.rows.key(&row)?, x)?;
         }
         self.changed += 1;
-        if p.returning.is_none() {
-            return Ok(());
-        }
+        let Some(returning) = &p.returning else { return Ok(()) };
         row.push(Datum::Int8(xmax));
+        let versions = [old.as_deref(), Some(&row[..row.len() - 1])];
         if self.before.is_none() {
-            return self.returned.add(p.returning.as_ref(), &row, x).await;
+            return self.returned.add(Some(returning), &row, versions, x).await;
         }
-        self.later.push(row, x)
+        self.later.push(with_versions(returning, &row, versions).into_owned(), x)
     }
 }

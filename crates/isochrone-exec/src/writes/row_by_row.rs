@@ -198,8 +198,8 @@ pub(crate) async fn run(kind: &PlanKind, x: &mut Exec<'_>) -> Result<(u64, Retur
                 if was_changed {
                     x.note_followed(&key)?;
                 }
-                new.into_iter().flatten().zip(slots).for_each(|(value, s)| input[*s] = value);
-                returned.add(returning, &input, x).await?;
+                new.iter().flatten().zip(slots).for_each(|(value, s)| input[*s] = value.clone());
+                returned.add(returning, &input, [Some(&old), new.as_deref()], x).await?;
                 changed += 1;
             }
             x.state.release(bytes);

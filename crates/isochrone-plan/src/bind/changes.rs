@@ -1,4 +1,4 @@
-//! INSERT, UPDATE and DELETE in WITH. All of them see the tables as they were before the statement
+//! INSERT, UPDATE, DELETE and MERGE in WITH. All of them see the tables as they were before the statement
 //! (`exec::writes::changes`).
 
 use super::{Binder, Bound, CteDef};
@@ -7,15 +7,10 @@ use crate::rel::{OutCol, Rel};
 impl Binder<'_> {
     /// Adds a change to the statement. Gives its number as a WITH query, if it has RETURNING.
     pub(super) fn add_change(&mut self, change: Bound) -> Option<usize> {
-        let returning = match &change {
-            Bound::Insert(i) => i.returning.as_ref(),
-            Bound::Update(u) => u.returning.as_ref(),
-            Bound::Delete(d) => d.returning.as_ref(),
-            Bound::Query(_) | Bound::Merge(_) => None,
-        };
+        let returning = change.returning();
         let out: Vec<OutCol> = returning
             .into_iter()
-            .flatten()
+            .flat_map(|returning| &returning.items)
             .map(|(name, e)| OutCol { name: name.clone(), col: self.col_for(name, e), ty: e.ty })
             .collect();
         let (id, returns) = (self.ctes.len(), returning.is_some());

@@ -12,7 +12,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::assign::Parts;
 use super::from::check_aliases;
-use super::{Binder, Entry, Scope, Stored};
+use super::{Binder, BoundReturning, Entry, Scope, Stored};
 use crate::expr::{ColId, Expr};
 use crate::hierarchy::{self, rerouting_ancestor};
 use crate::rel::{JoinKind, Rel};
@@ -41,7 +41,7 @@ pub struct BoundInsert {
     /// The system column `xmax` in RETURNING: 0 for a row that was inserted, and not updated.
     pub xmax: ColId,
     /// RETURNING.
-    pub returning: Option<Vec<(String, Expr)>>,
+    pub returning: Option<BoundReturning>,
 }
 
 /// ON CONFLICT.
@@ -84,7 +84,7 @@ pub struct BoundUpdate {
     /// CHECK constraints over `cols`, which then stand for the new row.
     pub checks: Vec<(CheckKind, Expr)>,
     /// RETURNING; `cols` stand for the new row.
-    pub returning: Option<Vec<(String, Expr)>>,
+    pub returning: Option<BoundReturning>,
 }
 
 /// DELETE.
@@ -98,7 +98,7 @@ pub struct BoundDelete {
     /// What made them qualify.
     pub predicates: Vec<Expr>,
     /// RETURNING.
-    pub returning: Option<Vec<(String, Expr)>>,
+    pub returning: Option<BoundReturning>,
 }
 
 /// A table to change, its columns, its name in the statement.
@@ -168,22 +168,6 @@ impl Binder<'_> {
             out.push((CheckKind::Constraint(c.name.clone()), self.boolean(e, "CHECK")?));
         }
         Ok(out)
-    }
-
-    fn returning(
-        &mut self,
-        items: &[ast::SelectItem],
-        entries: Vec<Entry>,
-    ) -> Result<Option<Vec<(String, Expr)>>, Error> {
-        if items.is_empty() {
-            return Ok(None);
-        }
-        self.scopes.push(Scope { entries, no_aggregates: Some("RETURNING"), ..Scope::default() });
-        let mut collations = Vec::new();
-        let bound = self.collated_items(items, false, &mut collations);
-        self.collations.returned = collations;
-        self.scopes.pop();
-        bound.map(Some)
     }
 
     pub(super) fn insert(&mut self, i: &ast::Insert) -> Result<BoundInsert, Error> {
@@ -270,7 +254,7 @@ impl Binder<'_> {
             visible: false,
             ..e
         }));
-        let returning = self.returning(&i.returning, entries)?;
+        let returning = self.returning(&i.returning, &table, entries)?;
         Ok(BoundInsert {
             xmax,
             table,
@@ -600,7 +584,7 @@ impl Binder<'_> {
             |(rel, predicates)| {
                 let set = self.assignments(&u.assignments, &table, &cols)?;
                 let entries = self.scope().entries.clone();
-                let returning = self.returning(&u.returning, entries)?;
+                let returning = self.returning(&u.returning, &table, entries)?;
                 Ok((rel, predicates, set, returning))
             },
         );
@@ -616,7 +600,7 @@ impl Binder<'_> {
         let result = self.changed_rows((&table, &cols, &alias), &d.using, d.filter.as_ref()).and_then(
             |(rel, predicates)| {
                 let entries = self.scope().entries.clone();
-                let returning = self.returning(&d.returning, entries)?;
+                let returning = self.returning(&d.returning, &table, entries)?;
                 Ok((rel, predicates, returning))
             },
         );

@@ -224,6 +224,9 @@ impl Binder<'_> {
     fn is_test(&mut self, e: &ast::Expr, test: IsTest, negated: bool) -> Result<Expr, Error> {
         let (value, clause) = match test {
             IsTest::Null => return self.null_test(e, negated),
+            IsTest::Json { kind, has_unique_keys } => {
+                return self.json_test(e, kind, has_unique_keys).map(|test| test.negated(negated));
+            }
             IsTest::Document => return Err(Error::unsupported("XML")),
             IsTest::True => (Some(true), "IS TRUE"),
             IsTest::False => (Some(false), "IS FALSE"),

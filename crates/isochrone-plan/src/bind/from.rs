@@ -87,6 +87,7 @@ impl Binder<'_> {
                 Source::Functions { functions, ordinality } => {
                     break self.function_item(t, functions, *ordinality);
                 }
+                Source::JsonTable(table) => break self.json_table(t, table),
                 Source::Unsupported(feature) => break Err(self.at(feature.error(), t.span)),
             }
         }?;

@@ -10,7 +10,7 @@ use super::derivation::{Derived, common};
 use super::overloads::{Argument, no_match};
 use super::parameters::by_position;
 use super::routine::Resolved;
-use super::{json, sets};
+use super::{json, sets, sql_json};
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
 use crate::scalar::collated::sort_key;
@@ -133,7 +133,9 @@ impl Binder<'_> {
     /// Aggregates, window functions and the functions of sequences bind their arguments in their own way.
     /// `None` for any other call.
     fn form_call(&mut self, name: &str, call: &ast::Call) -> Result<Option<Expr>, Error> {
-        if !call.within_group.is_empty() {
+        if let Some(value) = self.sql_json_call(call)? {
+            Ok(Some(value))
+        } else if !call.within_group.is_empty() {
             self.ordered_set_call(name, call).map(Some)
         } else if let Some(over) = &call.over {
             self.window_call(name, call, over, None).map(Some)
@@ -216,6 +218,7 @@ impl Binder<'_> {
             ("obj_description", 2) if matches!(&args[1].kind, Kind::Const(of) if of.as_str() == Some("pg_largeobject")) => {
                 self.large_object_comment(args.swap_remove(0))
             }
+            ("merge_action", 0) => self.merge_action(),
             ("lastval", 0) => Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("pg_typeof", 1) => Ok(Expr::constant(Datum::Oid(self.declared(&args[0]).oid()), Type::Regtype)),
             ("enum_range", 1 | 2) | ("enum_first" | "enum_last", 1)
@@ -451,6 +454,11 @@ impl Binder<'_> {
 
     pub(super) fn aggregate_parts(&mut self, name: &str, call: &ast::Call) -> Result<Aggregate, Error> {
         let mut bound = self.unnamed_arguments(call)?;
+        let of_json = sql_json::aggregate_name(call, &Vec::from_iter(bound.iter().map(|a| a.ty)));
+        if of_json.is_some() {
+            bound = bound.into_iter().map(|a| self.known(a)).collect::<Result<_, _>>()?;
+        }
+        let name = of_json.as_deref().unwrap_or(name);
         self.cast_for_built_in(&mut bound, |types| Some(aggregate::aggregate(name, types).ok()??.arg_types))?;
         if name == "count" && bound.is_empty() && !call.star {
             return Err(Error::new(

@@ -5,7 +5,8 @@
 //! * `resolution` which function a name means; `overloads` which fits best; `parameters` named notation
 //! * `query`, `select`; `select_list`; `set_operations`; `locking`; `from` the FROM clause; `with`; `grouping`
 //! * `window` window functions; `sets` set-returning functions; `ordered_set` WITHIN GROUP
-//! * `dml` INSERT, UPDATE, DELETE
+//! * `dml` INSERT, UPDATE, DELETE; `merge`; `returning`
+//! * `sql_json` the functions of SQL/JSON, and JSON_TABLE
 //! * [`view`] reading views; [`view_target`] writing through them
 //! * `routine` calls of routines; `inline` their bodies in place of the calls
 //! * `defined` users' aggregates, operators and casts
@@ -60,6 +61,7 @@ pub(crate) mod positional;
 mod predicates;
 mod query;
 mod resolution;
+mod returning;
 pub mod routine;
 mod row_version;
 mod rows;
@@ -71,6 +73,7 @@ pub mod session_names;
 mod set_operations;
 mod sets;
 pub mod signature;
+mod sql_json;
 mod support;
 mod system;
 mod table_functions;
@@ -105,6 +108,7 @@ use crate::rel::{Aggregate, OutCol, Rel, SetCall};
 pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 pub use identity::CURSOR_POSITION;
 pub use merge::{BoundMerge, BoundMergeAction, BoundMergeClause};
+pub use returning::BoundReturning;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 pub(crate) use rows::{computed, is_expanded};
 pub use select_list::output_name;
@@ -124,6 +128,19 @@ pub enum Bound {
     Delete(Box<BoundDelete>),
     /// MERGE.
     Merge(Box<BoundMerge>),
+}
+
+impl Bound {
+    /// Its RETURNING.
+    pub(crate) fn returning(&self) -> Option<&BoundReturning> {
+        match self {
+            Bound::Query(_) => None,
+            Bound::Insert(i) => i.returning.as_ref(),
+            Bound::Update(u) => u.returning.as_ref(),
+            Bound::Delete(d) => d.returning.as_ref(),
+            Bound::Merge(m) => m.returning.as_ref(),
+        }
+    }
 }
 
 /// A query and its columns.
@@ -272,6 +289,8 @@ pub struct Binder<'a> {
     domains: std::collections::BTreeMap<ColId, Type>,
     /// The fields of columns that hold row values.
     row_fields: std::collections::BTreeMap<ColId, Fields>,
+    /// The columns of the subqueries that run once for several assignments.
+    pub(crate) shared_rows: Vec<ColId>,
     /// All WITH queries, by number.
     pub ctes: Vec<CteDef>,
     /// Changes beside the main statement, each with its number as a WITH query.
@@ -374,6 +393,7 @@ impl<'a> Binder<'a> {
             markers: Default::default(),
             domains: Default::default(),
             row_fields: Default::default(),
+            shared_rows: Vec::new(),
             ctes: Vec::new(),
             changes: Vec::new(),
             at_top: false,
@@ -425,7 +445,10 @@ impl<'a> Binder<'a> {
                 self.with_clause(d.with.as_ref())?;
                 self.change(|b| Ok(Bound::Delete(Box::new(b.delete(d)?))))
             }
-            ast::Dml::Merge(m) => self.with_clause(m.with.as_ref()).and_then(|()| self.merge(m)),
+            ast::Dml::Merge(m) => {
+                self.with_clause(m.with.as_ref())?;
+                self.merge(m).map(|m| Bound::Merge(Box::new(m)))
+            }
             ast::Dml::Call(call) => {
                 self.at_top = false;
                 self.call_statement(call).map(Bound::Query).map_err(|error| self.at(error, call.name.span))

@@ -146,6 +146,14 @@ impl Binder<'_> {
         Ok(())
     }
 
+    /// V1: nor does it use what PostgreSQL 16 to 18 added, which those nodes could not read.
+    pub(super) fn require_postgres_18(&self, what: &str) -> Result<(), Error> {
+        match self.catalog.names().filter(|_| self.is_new_text()) {
+            Some(names) => upgrade::require(&**names.db.store(), isochrone_base::version::POSTGRES_18, what),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn note(&self, span: Span, binding: Binding) {
         if let Some(mut notes) = self.notes().filter(|_| span.is_known()) {
             notes.bindings.insert(span.start, binding);

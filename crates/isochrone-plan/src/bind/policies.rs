@@ -3,7 +3,7 @@
 //! Invariant
 //!   RL1  Nothing that can tell a value is evaluated for a row that the policies hide ([`crate::barrier`]).
 //!
-//! Missing (0A000): MERGE into, COPY into and TABLESAMPLE of a table whose policies bind the role.
+//! Missing (0A000): COPY into and TABLESAMPLE of a table whose policies bind the role.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,10 +26,10 @@ use crate::writes::check::CheckKind;
 
 /// A row of a table, and who wants it.
 #[derive(Clone, Copy)]
-struct Subject<'t> {
-    table: &'t TableDescriptor,
-    cols: &'t [ColId],
-    role: u32,
+pub(super) struct Subject<'t> {
+    pub table: &'t TableDescriptor,
+    pub cols: &'t [ColId],
+    pub role: u32,
 }
 
 /// A policy keeps its names as a view with its table's oid would.
@@ -132,7 +132,12 @@ impl Binder<'_> {
 
     /// What must hold for each of these commands, by their letters: one permissive policy and all restrictive ones.
     /// `written`: of a new row.
-    fn policies(&mut self, subject: Subject, commands: &str, written: bool) -> Result<Vec<Expr>, Error> {
+    pub(super) fn policies(
+        &mut self,
+        subject: Subject,
+        commands: &str,
+        written: bool,
+    ) -> Result<Vec<Expr>, Error> {
         let roles = self
             .catalog
             .names()
@@ -168,7 +173,7 @@ impl Binder<'_> {
         Ok(all)
     }
 
-    fn policy_check(
+    pub(super) fn policy_check(
         &mut self,
         subject: Subject,
         commands: &str,

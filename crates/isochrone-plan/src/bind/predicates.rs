@@ -92,7 +92,7 @@ impl Binder<'_> {
         Ok(Expr::new(Kind::Sub(Box::new(Sub { kind, left, rel, cols: vec![col] })), Type::Bool))
     }
 
-    /// The values of `SET (a, b) = (SELECT ..)`. The query runs once for each.
+    /// The values of `SET (a, b) = (SELECT ..)`. The query runs once for each, unless that could be told.
     pub(super) fn subquery_values(&mut self, query: &ast::Query) -> Result<Vec<Expr>, Error> {
         let BoundQuery { rel, out } = self.query(query, false)?;
         let (mut nodes, mut varies) = (0, false);
@@ -104,7 +104,13 @@ impl Binder<'_> {
             r.exprs(&mut |e| varies |= e.is_volatile());
         });
         if varies && out.len() > 1 {
-            return Err(Error::unsupported("a volatile subquery as the source of several columns"));
+            let col = self.new_col("row", Type::Record);
+            let row = construct(out.iter().map(|o| Expr::col(o.col, o.ty)).collect())?;
+            let rel = Rel::Project { input: Box::new(rel), exprs: vec![(col, row)] };
+            let sub = Sub { kind: SubKind::Scalar, left: Vec::new(), rel, cols: vec![col] };
+            let row = Expr::new(Kind::Sub(Box::new(sub)), Type::Record);
+            self.shared_rows.push(col);
+            return out.iter().enumerate().map(|(at, o)| self.member(row.clone(), at, o.ty)).collect();
         }
         compile::build(nodes * out.len());
         let of = |col| Sub { kind: SubKind::Scalar, left: Vec::new(), rel: rel.clone(), cols: vec![col] };

@@ -1,4 +1,4 @@
-//! INSERT, UPDATE and DELETE through a view that shows rows of one table.
+//! INSERT, UPDATE, DELETE and MERGE through a view that shows rows of one table.
 //!
 //! The statement is bound against that table, under the view's names. The view's conditions narrow the rows that it
 //! finds, and WITH CHECK OPTION those that it may write (44000). Any other view is 55000.
@@ -169,8 +169,25 @@ impl Through {
         }
     }
 
+    /// Makes those of these columns that are computed NULL unless the row is `found`.
+    pub fn make_nullable(&mut self, cols: impl Iterator<Item = ColId>, found: ColId) {
+        for col in cols {
+            if let Some(value) = self.computed.get_mut(&col) {
+                *value = Expr::new(
+                    Kind::Case(vec![(Expr::col(found, Type::Bool), value.clone())], None),
+                    value.ty,
+                );
+            }
+        }
+    }
+
+    /// Whether the view's conditions must hold before anything else sees a row.
+    pub fn has_barrier(&self) -> bool {
+        !self.barriers.is_empty()
+    }
+
     /// Keeps the rows that the view shows.
-    fn narrow(&self, rel: &mut Rel, predicates: &mut Vec<Expr>, cols: &[ColId]) {
+    pub fn narrow(&self, rel: &mut Rel, predicates: &mut Vec<Expr>, cols: &[ColId]) {
         let mut conditions: Vec<Expr> = self.conditions.iter().map(|e| self.over(e.clone(), cols)).collect();
         predicates.splice(..0, conditions.split_off(self.barriers.last().copied().unwrap_or(0)));
         let mut hidden = Vec::new();
@@ -191,7 +208,7 @@ impl Through {
         self.layers.iter().map(|l| (l.view.clone(), ids(l))).collect()
     }
 
-    fn checks(&self, cols: &[ColId]) -> Result<Vec<(CheckKind, Expr)>, Error> {
+    pub fn checks(&self, cols: &[ColId]) -> Result<Vec<(CheckKind, Expr)>, Error> {
         let (mut checks, mut cascaded) = (Vec::new(), false);
         for (n, layer) in self.layers.iter().enumerate() {
             let option = layer.view.plain_view().and_then(|v| v.option("check_option"));
@@ -264,9 +281,13 @@ impl Binder<'_> {
         relation: Arc<TableDescriptor>,
         event: Option<Event>,
     ) -> Result<Arc<TableDescriptor>, Error> {
-        let instead = |view: &TableDescriptor| event.is_some_and(|e| view.triggers.has(Timing::Instead, e));
+        // MERGE has no single event.
+        let events =
+            event.as_ref().map_or(&[Event::Insert, Event::Update, Event::Delete][..], std::slice::from_ref);
+        let instead = |view: &TableDescriptor| events.iter().any(|e| view.triggers.has(Timing::Instead, *e));
         if instead(&relation) {
-            return Ok(relation);
+            let refusal = || Error::unsupported("MERGE into a view with INSTEAD OF triggers");
+            return event.map(|_| relation).ok_or_else(refusal);
         }
         let table = self.target_table(relation)?;
         if self.through.iter().flat_map(|t| &t.layers).any(|l| instead(&l.view)) {
@@ -377,7 +398,7 @@ impl Binder<'_> {
                 &mut d.returning
             }
         };
-        through.substitute(returning.iter_mut().flatten().map(|(_, e)| e));
+        through.substitute(returning.iter_mut().flat_map(|r| r.exprs_mut()));
         Ok(bound)
     }
 }

@@ -116,9 +116,7 @@ impl Binder<'_> {
             let scopes = self.scopes.len();
             let source = match &cte.statement {
                 ast::Dml::Query(query) => self.with_select(cte, query, with.recursive.then_some(place)),
-                ast::Dml::Merge(_) | ast::Dml::Call(_) => {
-                    Err(Error::unsupported("MERGE or CALL in a WITH query"))
-                }
+                ast::Dml::Call(_) => Err(Error::unsupported("CALL in a WITH query")),
                 _ if is_searched(cte) => Err(Error::syntax("WITH query is not recursive")),
                 _ if at_top => self.with_change(cte),
                 _ => {
@@ -147,6 +145,9 @@ impl Binder<'_> {
 
     fn with_change(&mut self, cte: &ast::Cte) -> Result<Source, Error> {
         let visible = self.cte_scope.len();
+        if let ast::Dml::Merge(_) = cte.statement {
+            self.require_postgres_18("MERGE in a WITH query")?;
+        }
         let change = self.dml(&cte.statement)?;
         self.cte_scope.truncate(visible);
         let Some(id) = self.add_change(change) else { return Ok(Source::Silent) };

@@ -70,11 +70,36 @@ impl Planner<'_, '_> {
         self.order_set_config(&mut exprs);
         let mut cols = cols.to_vec();
         let mut items = Vec::new();
+        for shared in self.binder.shared_rows.clone() {
+            self.lift_shared(shared, &mut exprs, &mut cols, &mut items)?;
+        }
         for e in &mut exprs {
             self.lift(e, &mut cols, &mut items)?;
         }
         let reserve = reserve(exprs.iter());
         Ok(Exprs { items, exprs, reserve })
+    }
+
+    /// Plans the subquery that has this column once, for all its copies.
+    fn lift_shared(
+        &mut self,
+        col: ColId,
+        exprs: &mut [Expr],
+        cols: &mut Vec<ColId>,
+        items: &mut Vec<ApplyItem>,
+    ) -> Result<(), Error> {
+        let mut value = None;
+        for e in exprs {
+            e.rewrite(&mut |e| {
+                if matches!(&e.kind, Kind::Sub(sub) if sub.cols == [col])
+                    && let Ok(lifted) =
+                        value.get_or_insert_with(|| self.lift(e, cols, items).map(|()| e.clone()))
+                {
+                    *e = lifted.clone();
+                }
+            });
+        }
+        value.transpose().map(drop)
     }
 
     /// LIMIT or OFFSET. What needs an Apply becomes a subquery, which has one.

@@ -61,8 +61,8 @@ impl<'b> Root<'b> {
                 (&mut d.rel, d.cols.clone(), d.returning.as_mut())
             }
             Bound::Merge(m) => {
-                exprs.push(&mut m.on);
-                for clause in m.matched.iter_mut().chain(&mut m.unmatched) {
+                exprs.extend([&mut m.on].into_iter().chain(&mut m.visible));
+                for clause in m.clauses.iter_mut().flatten() {
                     exprs.extend(&mut clause.condition);
                     match &mut clause.action {
                         Some(BoundMergeAction::Insert { values: row, checks, .. }) => {
@@ -74,10 +74,10 @@ impl<'b> Root<'b> {
                         Some(BoundMergeAction::Delete) | None => {}
                     }
                 }
-                (&mut m.rel, m.cols.clone(), None)
+                (&mut m.rel, m.cols.iter().copied().chain(m.has_source).collect(), m.returning.as_mut())
             }
         };
-        exprs.extend(returning.into_iter().flat_map(|list| values(list)));
+        exprs.extend(returning.into_iter().flat_map(|r| r.exprs_mut()));
         Root { rel, cols, exprs }
     }
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_kv::Lock;
 use isochrone_types::Error;
-use isochrone_types::output::OutputColumn;
 
 use crate::bind::{BoundConflictAction, BoundDelete, BoundInsert, BoundUpdate};
 use crate::expr::{ColId, Expr, Kind};
@@ -19,6 +18,7 @@ use crate::rel::Rel;
 use crate::table::TableWriter;
 use crate::writes::cascade::Changes;
 use crate::writes::check::CheckKind;
+use crate::writes::returning::Returning;
 use crate::writes::used_columns;
 
 /// Where a column of a new row comes from.
@@ -45,8 +45,8 @@ pub struct InsertPlan {
     pub checks: Vec<(CheckKind, Exprs)>,
     /// ON CONFLICT.
     pub conflict: Option<ConflictPlan>,
-    /// RETURNING, over the new row.
-    pub returning: Option<Exprs>,
+    /// RETURNING, over the new row and its `xmax`.
+    pub returning: Option<Returning>,
     /// The source reads the table: it must be read to its end first.
     pub source_reads_table: bool,
     /// Subqueries of RETURNING or ON CONFLICT read the table: as it was before the statement.
@@ -106,7 +106,7 @@ pub struct UpdatePlan {
     /// CHECK constraints over the new row.
     pub checks: Vec<(CheckKind, Exprs)>,
     /// RETURNING over the input with the new row in place of the old.
-    pub returning: Option<Exprs>,
+    pub returning: Option<Returning>,
     /// Writes may happen while the input is still read.
     pub streaming: bool,
     /// Indexes (n: the n-th secondary one) whose entries can change.
@@ -131,35 +131,11 @@ pub struct DeletePlan {
     /// What must still hold.
     pub recheck: Exprs,
     /// RETURNING over the input.
-    pub returning: Option<Exprs>,
+    pub returning: Option<Returning>,
     /// One input row per row of the table at most.
     pub distinct_rows: bool,
     /// Writes may happen while the input is still read.
     pub streaming: bool,
-}
-
-pub(crate) fn returning_columns(
-    planner: &Planner,
-    returning: Option<&[(String, Expr)]>,
-) -> Option<Vec<OutputColumn>> {
-    returning.map(|items| {
-        items
-            .iter()
-            .map(|(name, e)| {
-                let info = match e.kind {
-                    Kind::Col(c) => planner.binder.cols.get(c as usize),
-                    _ => None,
-                };
-                OutputColumn {
-                    name: name.clone(),
-                    ty: e.ty,
-                    table_oid: info.map_or(0, |i| i.table_oid),
-                    attnum: info.map_or(0, |i| i.attnum),
-                    declared: planner.binder.below_domains(planner.binder.declared(e)),
-                }
-            })
-            .collect()
-    })
 }
 
 fn reads(rel: &Rel, table: &TableDescriptor) -> bool {
@@ -241,7 +217,7 @@ impl Planner<'_, '_> {
             _ => Vec::new(),
         };
         let subqueries_read_table =
-            subquery_reads(set.into_iter().chain(i.returning.iter().flatten().map(|(_, e)| e)), &i.table);
+            subquery_reads(set.into_iter().chain(i.returning.iter().flat_map(|r| r.exprs())), &i.table);
         let source = self.plan_whole(i.source)?;
         let mut defaults = Vec::new();
         let mut columns = Vec::new();
@@ -284,12 +260,7 @@ impl Planner<'_, '_> {
                 },
             }),
         };
-        let returning = match i.returning {
-            None => None,
-            Some(items) => Some(
-                self.exprs(items.into_iter().map(|(_, e)| e).collect(), &[&i.cols[..], &[i.xmax]].concat())?,
-            ),
-        };
+        let returning = self.returning(i.returning, &[&i.cols[..], &[i.xmax]].concat())?;
         self.link(&mut writer, &changes)?;
         Ok(InsertPlan {
             writer,
@@ -312,7 +283,7 @@ impl Planner<'_, '_> {
                 .iter()
                 .map(|(_, e)| e)
                 .chain(&u.predicates)
-                .chain(u.returning.iter().flatten().map(|(_, e)| e)),
+                .chain(u.returning.iter().flat_map(|r| r.exprs())),
             &table,
         );
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
@@ -336,10 +307,7 @@ impl Planner<'_, '_> {
         let (set, values): (Vec<usize>, Vec<Expr>) = u.set.into_iter().unzip();
         let values = self.exprs(values, &input.cols)?;
         let checks = self.checks(u.checks, &u.cols)?;
-        let returning = match u.returning {
-            None => None,
-            Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &input.cols)?),
-        };
+        let returning = self.returning(u.returning, &input.cols)?;
         if !moves {
             used_columns::note(&mut input, named, &writer, &indexes);
         }
@@ -370,7 +338,7 @@ impl Planner<'_, '_> {
         let table = d.table.clone();
         let joined = !is_plain(&d.rel);
         let self_reading =
-            subquery_reads(d.predicates.iter().chain(d.returning.iter().flatten().map(|(_, e)| e)), &table);
+            subquery_reads(d.predicates.iter().chain(d.returning.iter().flat_map(|r| r.exprs())), &table);
         let named = used_columns::named(&d.cols, &d.rel, d.predicates.iter(), &d.returning);
         let mut input = self.plan(
             d.rel,
@@ -380,10 +348,7 @@ impl Planner<'_, '_> {
         let slots = d.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
         let locked = scan_of(&input).is_some_and(|s| s.lock != Lock::None);
         let recheck = self.row_filter(d.predicates, &input.cols)?;
-        let returning = match d.returning {
-            None => None,
-            Some(items) => Some(self.exprs(items.into_iter().map(|(_, e)| e).collect(), &input.cols)?),
-        };
+        let returning = self.returning(d.returning, &input.cols)?;
         let mut writer = TableWriter::new(&table, self.binder.catalog)?;
         self.link(&mut writer, &Changes { deletes: true, ..Changes::default() })?;
         used_columns::note(&mut input, named, &writer, &Vec::from_iter(1..=writer.indexes.len()));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use isochrone_catalog::routines::Event;
-use isochrone_types::Error;
+use isochrone_types::{Datum, Error};
 
 use crate::bind::{BoundMerge, BoundMergeAction, BoundMergeClause};
 use crate::expr::ColId;
@@ -13,6 +13,7 @@ use crate::table::TableWriter;
 use crate::writes::cascade::Changes;
 use crate::writes::check::CheckKind;
 use crate::writes::dml::changed_indexes;
+use crate::writes::returning::Returning;
 
 /// MERGE.
 #[derive(Debug)]
@@ -25,12 +26,20 @@ pub struct MergePlan {
     pub slots: Vec<usize>,
     /// That of a column of its primary key, which is NULL where there is no target.
     pub key_slot: usize,
-    /// The join's condition, for a target that has changed meanwhile.
+    /// That of a column which is NULL where there is no source, if that can be.
+    pub source_slot: Option<usize>,
+    /// Whether a row that has changed meanwhile is still one of the target.
+    pub visible: Exprs,
+    /// The join's condition, for such a row.
     pub on: Exprs,
     /// WHEN MATCHED, in order.
     pub matched: Vec<MergeClause>,
-    /// WHEN NOT MATCHED, in order.
+    /// WHEN NOT MATCHED BY SOURCE, in order.
+    pub without_source: Vec<MergeClause>,
+    /// WHEN NOT MATCHED BY TARGET, in order.
     pub unmatched: Vec<MergeClause>,
+    /// RETURNING, over the input with the written or deleted row as its target, and the action's name.
+    pub returning: Option<Returning>,
     /// Positions of the columns that any clause sets.
     pub set: Vec<usize>,
 }
@@ -70,10 +79,24 @@ pub enum MergeAction {
 }
 
 impl MergePlan {
+    /// Whether a row of the input has a source.
+    pub fn has_source(&self, input: &[Datum]) -> bool {
+        self.source_slot.is_none_or(|slot| !input[slot].is_null())
+    }
+
+    /// The clauses for a target that has a source, or that has none.
+    pub fn for_target(&self, is_matched: bool) -> &[MergeClause] {
+        if is_matched { &self.matched } else { &self.without_source }
+    }
+
     /// What its clauses do, in the order in which statement triggers fire.
     pub(crate) fn events(&self) -> Vec<(Event, &[usize])> {
         let mut events = [None; 3];
-        for action in self.matched.iter().chain(&self.unmatched).flat_map(|clause| &clause.action) {
+        for action in [&self.matched, &self.without_source, &self.unmatched]
+            .into_iter()
+            .flatten()
+            .flat_map(|clause| &clause.action)
+        {
             match action {
                 MergeAction::Insert { .. } => events[0] = Some((Event::Insert, &[][..])),
                 MergeAction::Update { .. } => events[1] = Some((Event::Update, &self.set[..])),
@@ -88,7 +111,7 @@ impl Planner<'_, '_> {
     pub(crate) fn merge(&mut self, m: BoundMerge) -> Result<MergePlan, Error> {
         let mut writer = TableWriter::new(&m.table, self.binder.catalog)?;
         let (mut changes, mut set) = (Changes::default(), BTreeSet::new());
-        for action in m.matched.iter().chain(&m.unmatched).flat_map(|clause| &clause.action) {
+        for action in m.clauses.iter().flatten().flat_map(|clause| &clause.action) {
             match action {
                 BoundMergeAction::Insert { .. } => changes.inserts = true,
                 BoundMergeAction::Update { set: own, .. } => set.extend(own.iter().map(|(at, _)| *at)),
@@ -106,9 +129,14 @@ impl Planner<'_, '_> {
                 .map(|clause| self.merge_clause(clause, &writer, &m.cols, &input.cols))
                 .collect()
         };
+        let [matched, without_source, unmatched] = m.clauses;
         Ok(MergePlan {
-            matched: clauses(m.matched)?,
-            unmatched: clauses(m.unmatched)?,
+            matched: clauses(matched)?,
+            without_source: clauses(without_source)?,
+            unmatched: clauses(unmatched)?,
+            returning: self.returning(m.returning, &[&input.cols[..], &[m.action]].concat())?,
+            source_slot: m.has_source.map(|col| slot(&input.cols, col)).transpose()?,
+            visible: self.row_filter(m.visible, &input.cols)?,
             on: self.row_filter(vec![m.on], &input.cols)?,
             key_slot: slots[key.ok_or_else(|| Error::internal("a key column is missing"))?],
             set: set.into_iter().collect(),

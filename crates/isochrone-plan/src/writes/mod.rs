@@ -6,6 +6,7 @@ pub(crate) mod dml;
 pub mod exclusion;
 pub(crate) mod merge;
 pub mod references;
+pub mod returning;
 pub mod revert;
 pub mod triggers;
 mod used_columns;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use isochrone_types::row::column_set;
 
+use crate::bind::BoundReturning;
 use crate::expr::{ColId, Expr, Kind};
 use crate::node::{Node, NodeOp};
 use crate::rel::Rel;
@@ -14,13 +15,15 @@ pub(super) fn named<'a>(
     target: &[ColId],
     rel: &Rel,
     exprs: impl Iterator<Item = &'a Expr>,
-    returning: &'a Option<Vec<(String, Expr)>>,
+    returning: &'a Option<BoundReturning>,
 ) -> BTreeSet<usize> {
     let mut named = BTreeSet::new();
     let mut note = |expr: &Expr| named.extend(if let Kind::Col(col) = expr.kind { Some(col) } else { None });
     rel.visit(&mut note);
-    exprs.chain(returning.iter().flatten().map(|(_, expr)| expr)).for_each(|expr| expr.visit(&mut note));
-    (0..target.len()).filter(|at| named.contains(&target[*at])).collect()
+    exprs.chain(returning.iter().flat_map(|r| r.exprs())).for_each(|expr| expr.visit(&mut note));
+    let versions = returning.iter().flat_map(|r| r.versions.chunks(target.len() + 1));
+    let rows = Vec::from_iter(versions.chain([target]));
+    (0..target.len()).filter(|at| rows.iter().any(|row| named.contains(&row[*at]))).collect()
 }
 
 /// Sets [`crate::node::Scan::used`]: these positions, and those that the table's constraints and these indexes need.

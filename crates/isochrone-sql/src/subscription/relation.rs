@@ -160,7 +160,7 @@ impl Relation {
             condition = builder::equals(key, ExprKind::Subquery(first).into());
         }
         let target = ast::Target { relation: own_rows(table), alias: None };
-        let (filter, returning) = (Some(condition), Vec::new());
+        let (filter, returning) = (Some(condition), Default::default());
         let statement = match tag {
             b'U' if set.is_empty() => return Ok(None),
             b'U' => {

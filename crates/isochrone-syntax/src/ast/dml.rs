@@ -36,7 +36,7 @@ pub struct Insert {
     /// `None` stands for DEFAULT VALUES.
     pub source: Option<Box<Query>>,
     pub on_conflict: Option<OnConflict>,
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -91,7 +91,7 @@ pub struct Update {
     pub assignments: Vec<Assignment>,
     pub from: Vec<FromItem>,
     pub filter: Option<Expr>,
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -100,7 +100,7 @@ pub struct Delete {
     pub target: Target,
     pub using: Vec<FromItem>,
     pub filter: Option<Expr>,
-    pub returning: Vec<SelectItem>,
+    pub returning: Returning,
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -110,11 +110,28 @@ pub struct Merge {
     pub source: FromItem,
     pub on: Expr,
     pub clauses: Vec<MergeClause>,
+    pub returning: Returning,
+}
+
+/// A statement without RETURNING has no items.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub struct Returning {
+    /// The names that WITH gives the old and the new row.
+    pub names: [Option<Ident>; 2],
+    pub items: Vec<SelectItem>,
+}
+
+/// Which sides of MERGE's join have a row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum MergeCase {
+    Matched,
+    NotMatchedBySource,
+    NotMatchedByTarget,
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct MergeClause {
-    pub matched: bool,
+    pub case: MergeCase,
     pub condition: Option<Expr>,
     pub action: MergeAction,
 }

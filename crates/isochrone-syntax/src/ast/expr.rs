@@ -2,7 +2,7 @@
 
 use isochrone_types::{Datum, Error, Type};
 
-use super::{Ident, Meaning, ObjectName, Query, TypeName};
+use super::{Ident, JsonClauses, JsonKind, Meaning, ObjectName, Query, TypeName};
 use crate::Span;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -121,7 +121,7 @@ pub enum ExprKind {
 pub enum Literal {
     Null,
     Boolean(bool),
-    /// Without underscores. A minus in front is part of it, since it decides the type.
+    /// In decimal digits, without underscores. A minus in front is part of it, since it decides the type.
     Number(String),
     String(String),
     /// The digits after `b` or `x`, with that letter.
@@ -231,6 +231,7 @@ pub enum IsTest {
     False,
     Unknown,
     Document,
+    Json { kind: JsonKind, has_unique_keys: bool },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -256,11 +257,14 @@ pub struct Call {
     /// | `POSITION(a IN b)` | `position(b, a)` |
     /// | `SUBSTRING(a FROM b FOR c)`, `OVERLAY(a PLACING b FROM c)` | `substring(a, b, c)`, `overlay(a, b, c)` |
     /// | `TRIM(LEADING a FROM b)` | `ltrim(b, a)`; likewise `rtrim` and `btrim` |
-    /// | `a AT TIME ZONE b` | `timezone(b, a)` |
+    /// | `a AT TIME ZONE b`, `a AT LOCAL` | `timezone(b, a)`, `timezone(a)` |
     /// | `NORMALIZE(a, NFC)`, `a IS NFC NORMALIZED` | `normalize(a, 'NFC')`, `is_normalized(a, 'NFC')` |
     /// | `(a, b) OVERLAPS (c, d)` | `overlaps(a, b, c, d)` |
     /// | `COLLATION FOR (a)` | `pg_collation_for(a)` |
+    /// | SQL/JSON with any of its clauses | see [`super::JsonFunction`] and [`super::FORMAT_JSON`] |
     pub special: bool,
+    /// The clauses of such a call of SQL/JSON.
+    pub json: Option<Box<JsonClauses>>,
     /// `count(*)`, which has no arguments.
     pub star: bool,
     pub distinct: bool,
@@ -279,6 +283,7 @@ impl Call {
             name,
             args: args.into_iter().map(|value| Argument { name: None, value }).collect(),
             special: false,
+            json: None,
             star: false,
             distinct: false,
             variadic: false,

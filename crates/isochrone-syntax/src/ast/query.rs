@@ -1,6 +1,6 @@
 //! Queries.
 
-use super::{Dml, Expr, Ident, ObjectName, SortKey, TypeName, Unsupported, Window};
+use super::{Dml, Expr, Ident, JsonTable, ObjectName, SortKey, TypeName, Unsupported, Window};
 use crate::Span;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -148,6 +148,7 @@ pub enum Source {
         functions: Vec<TableFunction>,
         ordinality: bool,
     },
+    JsonTable(Box<JsonTable>),
     Join(Box<Join>),
     Unsupported(Unsupported),
 }

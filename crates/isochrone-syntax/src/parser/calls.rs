@@ -1,7 +1,9 @@
 //! Calls of functions, with their windows, and the functions that have a syntax of their own.
 
 use super::{Parser, Result};
-use crate::ast::{Argument, Call, Expr, ExprKind, Frame, FrameBound, Literal, ObjectName, Over, Window};
+use crate::ast::{
+    Argument, Call, Expr, ExprKind, Frame, FrameBound, JsonFunction, Literal, ObjectName, Over, Window,
+};
 use crate::lexer::Kind;
 use crate::name::Name;
 use crate::spellings::{EXCLUSIONS, FRAME_UNITS, TRIM_SIDES};
@@ -56,7 +58,13 @@ impl Parser<'_> {
     /// The brackets after the name of a routine.
     pub(super) fn application(&mut self, name: ObjectName) -> Result<Box<Call>> {
         let mut call = Box::new(Call::new(name, Vec::new()));
+        let json = JsonFunction::named(&call.name.name).filter(|_| call.name.schema.is_none());
         self.bracketed(|p| {
+            if let Some(function) = json
+                && p.json_arguments(function, &mut call)?
+            {
+                return Ok(());
+            }
             call.star = p.eat("*") || p.eat_lenient("all *");
             if call.star && p.eat_lenient("order by") {
                 // Without arguments there is nothing to order.
@@ -86,7 +94,7 @@ impl Parser<'_> {
         Ok(call)
     }
 
-    fn argument(&mut self) -> Result<Argument> {
+    pub(super) fn argument(&mut self) -> Result<Argument> {
         let mut name = None;
         let is_named = matches!(self.key_at(1), "=>" | ":=")
             || self.is_lenient() && self.key_at(1) == ":"

@@ -6,12 +6,12 @@
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 
-use isochrone_types::Error;
+use isochrone_types::{Error, Numeric};
 
 use super::{Mode, Result};
 use crate::ast::Unsupported;
 use crate::keywords::{self, Keyword};
-use crate::lexer::{Kind, Lexer, Token, unquote};
+use crate::lexer::{Kind, Lexer, Token, radix_of, unquote};
 use crate::stack::{Depth, SHALLOW_BYTES, TEXT_BYTES_MAX};
 use crate::{Span, compile, script};
 
@@ -346,11 +346,16 @@ impl<'a> Parser<'a> {
         self.peek().kind == Kind::Number || matches!(self.key(), "+" | "-")
     }
 
-    /// A number with an optional sign, without a plus and without underscores.
+    /// A number with an optional sign, in decimal digits, without a plus and without underscores.
     pub fn number(&mut self) -> Result<String> {
         let is_negative = self.peek().kind == Kind::Operator && self.eat_any(&["-", "+"]) == Some("-");
         let mut digits = self.value(Kind::Number)?;
         digits.retain(|c| c != '_');
+        if radix_of(&digits).is_some() {
+            let number =
+                Numeric::parse(&digits).map_err(|e| self.locate(e, self.token(self.at - 1).span()))?;
+            digits = number.to_string();
+        }
         Ok(if is_negative { format!("-{digits}") } else { digits })
     }
 

@@ -3,9 +3,9 @@
 use super::{Parser, Result};
 use crate::ast::{
     Assignment, ConflictAction, ConflictTarget, Delete, Dml, Expr, ExprKind, IndexKey, Insert, Merge,
-    MergeAction, MergeClause, OnConflict, Relation, Target, TargetColumn, Update, With,
+    MergeAction, MergeCase, MergeClause, OnConflict, Relation, Returning, Target, TargetColumn, Update, With,
 };
-use crate::spellings::OVERRIDINGS;
+use crate::spellings::{MERGE_CASES, OVERRIDINGS};
 
 impl Parser<'_> {
     /// Whether a statement for the planner comes next.
@@ -64,8 +64,26 @@ impl Parser<'_> {
         let is_default = columns.is_empty() && overriding.is_none() && self.eat("default values");
         let source = if is_default { None } else { Some(self.query()?) };
         let on_conflict = self.after("on conflict", Self::on_conflict)?;
-        let returning = self.list_after("returning", Self::select_item)?;
+        let returning = self.returning()?;
         Ok(Box::new(Insert { with, target, columns, overriding, source, on_conflict, returning }))
+    }
+
+    fn returning(&mut self) -> Result<Returning> {
+        if !self.eat("returning") {
+            return Ok(Returning::default());
+        }
+        let mut names = [None, None];
+        if self.is("with (") && self.eat("with") {
+            self.bracketed_list(|p| {
+                let span = p.peek().span();
+                let (at, word) = p.expect_choice(&[("old as", (0, "OLD")), ("new as", (1, "NEW"))])?;
+                match names[at].replace(p.ident()?) {
+                    Some(_) => Err(p.error_at(format!("{word} cannot be specified multiple times"), span)),
+                    None => Ok(()),
+                }
+            })?;
+        }
+        Ok(Returning { names, items: self.list(Self::select_item)? })
     }
 
     fn insert_columns(&mut self) -> Result<Vec<TargetColumn>> {
@@ -159,7 +177,7 @@ impl Parser<'_> {
             assignments: self.assignments()?,
             from: self.list_after("from", |p| p.joined_tables(None))?,
             filter: self.row_filter()?,
-            returning: self.list_after("returning", Self::select_item)?,
+            returning: self.returning()?,
         }))
     }
 
@@ -170,7 +188,7 @@ impl Parser<'_> {
             target: self.target()?,
             using: self.list_after("using", |p| p.joined_tables(None))?,
             filter: self.row_filter()?,
-            returning: self.list_after("returning", Self::select_item)?,
+            returning: self.returning()?,
         }))
     }
 
@@ -183,16 +201,19 @@ impl Parser<'_> {
         while self.key() == "when" {
             clauses.push(self.merge_clause()?);
         }
-        Ok(Box::new(Merge { with, target, source, on, clauses }))
+        Ok(Box::new(Merge { with, target, source, on, clauses, returning: self.returning()? }))
     }
 
     fn merge_clause(&mut self) -> Result<MergeClause> {
         crate::compile::build(2);
-        let matched = self.expect_choice(&[("when matched", true), ("when not matched", false)])?;
+        self.expect("when")?;
+        let case = self.expect_choice(&MERGE_CASES)?;
         let condition = self.after("and", Self::expr)?;
         self.expect("then")?;
-        let verbs: &[_] =
-            if matched { &["update", "delete", "do nothing"] } else { &["insert", "do nothing"] };
+        let verbs: &[_] = match case {
+            MergeCase::NotMatchedByTarget => &["insert", "do nothing"],
+            _ => &["update", "delete", "do nothing"],
+        };
         let action = match self.expect_any(verbs)? {
             "update" => MergeAction::Update(self.assignments()?),
             "delete" => MergeAction::Delete,
@@ -207,6 +228,6 @@ impl Parser<'_> {
             }
             _ => MergeAction::Nothing,
         };
-        Ok(MergeClause { matched, condition, action })
+        Ok(MergeClause { case, condition, action })
     }
 }

@@ -172,7 +172,7 @@ impl Parser<'_> {
             ("between" | "in" | "like" | "ilike", _)
             | ("similar", "to")
             | ("not", "between" | "in" | "like" | "ilike" | "similar") => Precedence::Pattern,
-            ("at", "time") => Precedence::TimeZone,
+            ("at", "time" | "local") => Precedence::TimeZone,
             ("collate", _) if place != Place::LenientDefault => Precedence::Collate,
             _ => return None,
         };
@@ -194,6 +194,7 @@ impl Parser<'_> {
             }
             Precedence::Is => self.test(Box::new(left), place)?,
             Precedence::Pattern => self.pattern(Box::new(left), place)?,
+            Precedence::TimeZone if self.eat("at local") => special("timezone", span, vec![left]),
             Precedence::TimeZone => {
                 self.expect("at time zone")?;
                 special("timezone", span, vec![self.expr_above(level, place)?, left])
@@ -248,7 +249,7 @@ impl Parser<'_> {
         if place == Place::Restricted && self.key() != "document" {
             return Err(self.unexpected());
         }
-        if let Some(test) = self.choose(&IS_TESTS) {
+        if let Some(test) = self.choose(&IS_TESTS).or_else(|| self.json_test()) {
             return Ok(ExprKind::Is { expr, negated, test });
         }
         let args = [*expr].into_iter().chain(self.normal_form()).collect();

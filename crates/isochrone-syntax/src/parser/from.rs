@@ -133,6 +133,9 @@ impl Parser<'_> {
             self.skip_item()?;
             return Ok(Source::Unsupported(self.unsupported_from(start, "XML")));
         }
+        if self.is_json_table() {
+            return self.json_table().map(Source::JsonTable);
+        }
         let _ = self.key_at(2) == "(" && self.eat_stored("only");
         // PostgreSQL reads `FROM user` as a call, but earlier releases let a table have that name.
         let is_table = matches!(self.key(), "only" | "user" | "select" | "from" | "where") && !lateral;
@@ -160,7 +163,8 @@ impl Parser<'_> {
     /// `AS name` or `name`, if one comes next.
     pub(super) fn alias(&mut self) -> Result<Option<Ident>> {
         let is_lenient_name = self.is_reserved_alias() || self.is_lenient() && self.is_string();
-        (self.eat("as") || self.is_ident() || is_lenient_name).then(|| self.ident()).transpose()
+        let is_name = self.is_ident() && !self.is("format json");
+        (self.eat("as") || is_name || is_lenient_name).then(|| self.ident()).transpose()
     }
 
     /// The alias with its columns. Those of a function may have types, and then need no alias.

@@ -223,7 +223,7 @@ impl Parser<'_> {
                 self.is_lenient() && self.ends_select_item(1)
             }
             Some(keyword) => keyword.is_bare_label || self.is_lenient() && self.is_ident(),
-            None => matches!(self.peek().kind, Kind::Word | Kind::QuotedName),
+            None => matches!(self.peek().kind, Kind::Word | Kind::QuotedName) && !self.is("format json"),
         };
         let alias = has_alias.then(|| self.label()).transpose()?;
         Ok(SelectItem { expr, alias })

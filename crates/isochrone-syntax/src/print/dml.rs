@@ -2,13 +2,13 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use super::{clause, commas, either, enclosed, separated, when};
+use super::{clause, commas, either, enclosed, separated};
 use crate::ast::{
     Assignment, ConflictAction, ConflictTarget, Delete, Dml, ExprKind, IndexKey, Insert, Merge, MergeAction,
-    OnConflict, Overriding, Target, TargetColumn, Update,
+    MergeCase, OnConflict, Overriding, Returning, Target, TargetColumn, Update,
 };
 use crate::quote_literal;
-use crate::spellings::{OVERRIDINGS, spelling};
+use crate::spellings::{MERGE_CASES, OVERRIDINGS, spelling};
 
 impl Display for Dml {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
@@ -49,7 +49,18 @@ impl Display for Insert {
             Some(query) => query.fmt(f)?,
             None => f.write_str("DEFAULT VALUES")?,
         }
-        write!(f, "{}{}", clause(" ", &self.on_conflict), clause(" RETURNING ", &self.returning))
+        write!(f, "{}{}", clause(" ", &self.on_conflict), self.returning)
+    }
+}
+
+impl Display for Returning {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        if self.items.is_empty() {
+            return Ok(());
+        }
+        let names = ["OLD", "NEW"].into_iter().zip(&self.names);
+        let names = names.filter_map(|(row, name)| Some(format!("{row} AS {}", name.as_ref()?)));
+        write!(f, " RETURNING {}{}", enclosed("WITH (", names, ") "), commas(&self.items))
     }
 }
 
@@ -107,7 +118,7 @@ impl Display for Update {
             commas(&self.assignments)
         )?;
         write!(f, "{}{}", clause(" FROM ", &self.from), clause(" WHERE ", &self.filter))?;
-        clause(" RETURNING ", &self.returning).fmt(f)
+        self.returning.fmt(f)
     }
 }
 
@@ -115,7 +126,7 @@ impl Display for Delete {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         write!(f, "{}DELETE FROM {}", enclosed("", &self.with, " "), self.target)?;
         write!(f, "{}{}", clause(" USING ", &self.using), clause(" WHERE ", &self.filter))?;
-        clause(" RETURNING ", &self.returning).fmt(f)
+        self.returning.fmt(f)
     }
 }
 
@@ -130,9 +141,13 @@ impl Display for Merge {
             self.on
         )?;
         self.clauses.iter().try_for_each(|case| {
-            let (not, condition) = (when(!case.matched, "NOT "), clause(" AND ", &case.condition));
-            write!(f, " WHEN {not}MATCHED{condition} THEN {}", case.action)
-        })
+            let sides = match case.case {
+                MergeCase::NotMatchedByTarget => "NOT MATCHED",
+                other => spelling(&MERGE_CASES, other),
+            };
+            write!(f, " WHEN {sides}{} THEN {}", clause(" AND ", &case.condition), case.action)
+        })?;
+        self.returning.fmt(f)
     }
 }
 

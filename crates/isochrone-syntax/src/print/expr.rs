@@ -2,12 +2,12 @@
 
 use std::fmt::{self, Display, Formatter, from_fn};
 
-use super::{clause, commas, either, enclosed, separated, when};
+use super::{clause, commas, either, enclosed, json, separated, when};
 use crate::ast::{
-    Argument, Call, Direction, Exclusion, Expr, ExprKind, Frame, FrameBound, Literal, Operator, Over,
-    Precedence, SortKey, Step, Window,
+    Argument, Call, Direction, Exclusion, Expr, ExprKind, FORMAT_JSON, Frame, FrameBound, IsTest, Literal,
+    Operator, Over, Precedence, SortKey, Step, Window,
 };
-use crate::spellings::{EXCLUSIONS, FRAME_UNITS, IS_TESTS, LIKE_KINDS, TRIM_SIDES, spelling};
+use crate::spellings::{EXCLUSIONS, FRAME_UNITS, IS_TESTS, JSON_KINDS, LIKE_KINDS, TRIM_SIDES, spelling};
 use crate::{compile, quote_ident, quote_literal, quoted};
 
 /// An expression in a place where operators that are words need brackets, such as after DEFAULT.
@@ -105,6 +105,16 @@ impl Display for Expr {
             ExprKind::And(items) => separated(items.iter().map(|item| above(level, item)), " AND ").fmt(f),
             ExprKind::Or(items) => separated(items.iter().map(|item| above(level, item)), " OR ").fmt(f),
             ExprKind::Not(operand) => write!(f, "NOT {}", above(Precedence::And, operand)),
+            ExprKind::Is { expr, negated, test: IsTest::Json { kind, has_unique_keys } } => {
+                write!(
+                    f,
+                    "{} IS {}JSON {}",
+                    left_of(level, expr),
+                    not(negated),
+                    spelling(&JSON_KINDS, *kind)
+                )?;
+                f.write_str(when(*has_unique_keys, " WITH UNIQUE KEYS"))
+            }
             ExprKind::Is { expr, negated, test } => {
                 write!(f, "{} IS {}{}", left_of(level, expr), not(negated), spelling(&IS_TESTS, *test))
             }
@@ -202,14 +212,17 @@ impl Display for Step {
 
 impl Display for Call {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        if self.special {
+        if let Some(clauses) = &self.json {
+            json::call(f, self, clauses)?;
+        } else if self.special {
             return special(f, &self.name.name, &self.args);
+        } else {
+            write!(f, "{}({}{}", self.name, when(self.star, "*"), when(self.distinct, "DISTINCT "))?;
+            if let Some((last, others)) = self.args.split_last() {
+                write!(f, "{}{}{last}", enclosed("", others, ", "), when(self.variadic, "VARIADIC "))?;
+            }
+            write!(f, "{})", clause(" ORDER BY ", &self.order_by))?;
         }
-        write!(f, "{}({}{}", self.name, when(self.star, "*"), when(self.distinct, "DISTINCT "))?;
-        if let Some((last, others)) = self.args.split_last() {
-            write!(f, "{}{}{last}", enclosed("", others, ", "), when(self.variadic, "VARIADIC "))?;
-        }
-        write!(f, "{})", clause(" ORDER BY ", &self.order_by))?;
         enclosed(" WITHIN GROUP (ORDER BY ", &self.within_group, ")").fmt(f)?;
         enclosed(" FILTER (WHERE ", &self.filter, ")").fmt(f)?;
         match &self.over {
@@ -253,6 +266,10 @@ fn special(f: &mut Formatter, name: &str, args: &[Argument]) -> fmt::Result {
         ("timezone", [zone, time]) => {
             let level = Precedence::TimeZone;
             write!(f, "{} AT TIME ZONE {}", left_of(level, &time.value), above(level, &zone.value))
+        }
+        ("timezone", [time]) => write!(f, "{} AT LOCAL", left_of(Precedence::TimeZone, &time.value)),
+        (FORMAT_JSON, [value, encoding @ ..]) => {
+            write!(f, "{value}{}", json::format(encoding.first().and_then(|name| name.value.as_string())))
         }
         ("normalize", [text, rest @ ..]) => {
             write!(f, "NORMALIZE({text}{})", clause(", ", rest.iter().map(form)))

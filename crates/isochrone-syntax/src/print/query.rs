@@ -142,6 +142,7 @@ impl Display for FromItem {
                 }
                 f.write_str(when(*ordinality, " WITH ORDINALITY"))?;
             }
+            Source::JsonTable(table) => table.fmt(f)?,
             Source::Join(join) if self.alias.is_some() => write!(f, "({join})")?,
             Source::Join(join) => join.fmt(f)?,
             Source::Unsupported(unsupported) => unsupported.fmt(f)?,

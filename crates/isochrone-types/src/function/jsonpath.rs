@@ -4,6 +4,7 @@
 use super::ScalarFn;
 use super::registry::*;
 use super::sets::{SetRows, SetSig, rows};
+use crate::containers::json::path::eval::Variables;
 use crate::containers::json::{Kind, path::Path, write};
 use crate::recent::Recent;
 use crate::text::try_to_text;
@@ -29,6 +30,13 @@ fn silenced(a: &[Datum]) -> [Datum; 3] {
     [a[0].clone(), a[1].clone(), true.into()]
 }
 
+/// Calls `run` with the tree of a `jsonpath`.
+pub(super) fn with_path<T>(path: &Datum, c: &Ctx<'_>, run: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    let parse = || Ok((path.clone(), Path::parse(&try_to_text(path, &Type::Text, c.settings)?, c.settings)?));
+    let is_small = |kept: &(Datum, Path)| kept.0.memory_bytes() <= KEPT_PATH_BYTES_MAX;
+    Recent::with(&PATHS, |kept| kept.0 == *path, parse, is_small, |kept| run(&kept.1))
+}
+
 /// The items, and whether they are all. `any`: one is enough.
 fn find(a: &[Datum], zoned: bool, any: bool, c: &Ctx<'_>) -> Result<(Vec<Datum>, bool)> {
     let (document, variables) = match a {
@@ -38,11 +46,7 @@ fn find(a: &[Datum], zoned: bool, any: bool, c: &Ctx<'_>) -> Result<(Vec<Datum>,
         }
         _ => return Err(Error::invalid_parameter("\"vars\" argument is not an object")),
     };
-    let parse =
-        || Ok((a[1].clone(), Path::parse(&try_to_text(&a[1], &Type::Text, c.settings)?, c.settings)?));
-    let is_small = |kept: &(Datum, Path)| kept.0.memory_bytes() <= KEPT_PATH_BYTES_MAX;
-    let run = |kept: &(Datum, Path)| kept.1.find(document, variables, zoned, any, c);
-    match Recent::with(&PATHS, |kept| kept.0 == a[1], parse, is_small, run)? {
+    match with_path(&a[1], c, |path| path.find(document, Variables::Object(variables), zoned, any, c))? {
         (_, Err(e)) if !is_silent(a) => Err(e),
         (items, end) => Ok((items.into_iter().map(|item| Datum::Jsonb(item.json)).collect(), end.is_ok())),
     }

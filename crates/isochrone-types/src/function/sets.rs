@@ -30,6 +30,16 @@ pub struct SetFunction {
 }
 
 impl SetFunction {
+    /// One that has a syntax of its own, and so is in no table.
+    pub(super) fn new(
+        name: &'static str,
+        arg_types: Vec<Type>,
+        columns: Vec<(&'static str, Type)>,
+        open: SetFn,
+    ) -> SetFunction {
+        SetFunction { name, arg_types, columns, open, packed: None }
+    }
+
     /// One whose rows the query layer computes: its argument is an array of records with these columns.
     pub fn of_records(name: &'static str, columns: Vec<(&'static str, Type)>) -> SetFunction {
         let open: SetFn = |a, _| {

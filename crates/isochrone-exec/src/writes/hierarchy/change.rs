@@ -13,7 +13,7 @@ use super::writer::{Found, Writer, locate};
 use crate::Exec;
 use crate::operators::ops::Op;
 use crate::writes::dml::Returned;
-use crate::writes::merge::{affected_twice, choose, lock_of};
+use crate::writes::merge::{Outcome, affected_twice, choose, choose_again, lock_of};
 use crate::writes::row_by_row::next_round;
 use crate::writes::row_locks::{holds, leave_unwritten, lock_found};
 use crate::writes::targets::{already_modified, row_of};
@@ -110,14 +110,17 @@ pub(super) async fn run(
                 for (old, values, mut input, bytes) in ready.drain(..) {
                     x.pause(1).await?;
                     x.state.release(bytes);
+                    let mut now = None;
                     if let Some(p) = update {
                         let (row, set) = (updated(&old, &p.set, values), old.member.positions_of(&p.set));
                         let Some(new) = writer.update(&old, row, &set, &p.checks, x).await? else { continue };
-                        assign(&mut input, slots, new.root_row());
+                        now = returning.map(|_| new.root_row());
+                        assign(&mut input, slots, now.clone().unwrap_or_default());
                     } else if !writer.delete(&old, x).await? {
                         continue;
                     }
-                    returned.add(returning, &input, x).await?;
+                    let was = returning.map(|_| old.root_row());
+                    returned.add(returning, &input, [was.as_deref(), now.as_deref()], x).await?;
                     changed += 1;
                 }
             }
@@ -126,56 +129,69 @@ pub(super) async fn run(
     Ok((changed, returned))
 }
 
-/// MERGE, by the rules of [`crate::writes::merge`]. Gives the number of rows that were written.
-pub(super) async fn merge(p: &MergePlan, writer: &mut Writer<'_>, x: &mut Exec<'_>) -> Result<u64, Error> {
-    let (mut op, mut changed) = (Op::new(&p.input), 0);
+/// MERGE, by the rules of [`crate::writes::merge`].
+pub(super) async fn merge(
+    p: &MergePlan,
+    writer: &mut Writer<'_>,
+    x: &mut Exec<'_>,
+) -> Result<(u64, Returned), Error> {
+    let (mut op, mut outcome) = (Op::new(&p.input), Outcome::default());
     writer.is_merge = true;
     while let Some(batch) = op.next(&p.input, x).await? {
         for r in 0..batch.len() {
             x.pause(1).await?;
             let mut input = batch.row(r);
-            if let Some(is_written) = merge_matched(p, &mut input, writer, x).await? {
-                changed += u64::from(is_written);
-            } else if let Some(MergeAction::Insert { values, .. }) = choose(&p.unmatched, &input, x).await?
+            if !merge_target(p, &mut input, &mut outcome, writer, x).await?
+                && p.has_source(&input)
+                && let Some(MergeAction::Insert { values, checks }) = choose(&p.unmatched, &input, x).await?
                 && let row = x.exprs(values, &input).await?
-                && let Some(new) = writer.propose(&row, &[], x).await?
+                && let Some(new) = writer.propose(&row, checks, x).await?
             {
-                writer.insert(&new, &[], x).await?;
-                changed += 1;
+                writer.insert(&new, checks, x).await?;
+                outcome.add(p, &input, [None, Some(&new.root_row())], x).await?;
             }
         }
         crate::constraints::cascade::check_early(x).await?;
     }
-    Ok(changed)
+    Ok((outcome.changed, outcome.returned))
 }
 
-/// Whether the target of a row of the join was written. `None`: the row has no target, or has lost it.
-async fn merge_matched(
+/// Does what is to be done to the target of a row of the join. False if the source has no target, or has lost it.
+async fn merge_target(
     p: &MergePlan,
     input: &mut [Datum],
+    outcome: &mut Outcome,
     writer: &mut Writer<'_>,
     x: &mut Exec<'_>,
-) -> Result<Option<bool>, Error> {
-    let shown = row_of(&p.slots, input);
-    let Some((_, key)) = locate(&shown) else { return Ok(None) };
-    let Some(mut action) = choose(&p.matched, input, x).await? else { return Ok(Some(false)) };
+) -> Result<bool, Error> {
+    let (shown, mut is_matched) = (row_of(&p.slots, input), p.has_source(input));
+    let Some((_, key)) = locate(&shown) else { return Ok(false) };
+    let Some(mut action) = choose(p.for_target(is_matched), input, x).await? else { return Ok(true) };
     if x.has_changed(key)? {
         return Err(affected_twice());
     }
-    let Some((old, is_changed)) = lock((&p.slots, &p.on), lock_of(action), input, writer, x).await? else {
-        return Ok(None);
+    let Some((old, is_changed)) = lock((&p.slots, &p.visible), lock_of(action), input, writer, x).await?
+    else {
+        return Ok(false);
     };
     if is_changed {
-        let Some(other) = choose(&p.matched, input, x).await? else {
-            return leave_unwritten(&old.key, x).map(|()| Some(false));
+        let Some(other) = choose_again(p, &mut is_matched, input, x).await? else {
+            return leave_unwritten(&old.key, x).map(|()| is_matched);
         };
         action = other;
         x.get_locked(&old.key, lock_of(action)).await?;
     }
     x.first_change(key)?;
-    let MergeAction::Update { set, values, checks, .. } = action else {
-        return writer.delete(&old, x).await.map(Some);
+    let new = match action {
+        MergeAction::Update { set, values, checks, .. } => {
+            let (row, set) =
+                (updated(&old, set, x.exprs(values, input).await?), old.member.positions_of(&p.set));
+            writer.update(&old, row, &set, checks, x).await?.map(|new| Some(new.root_row()))
+        }
+        _ => writer.delete(&old, x).await?.then_some(None),
     };
-    let row = updated(&old, set, x.exprs(values, input).await?);
-    Ok(Some(writer.update(&old, row, &old.member.positions_of(&p.set), checks, x).await?.is_some()))
+    if let Some(new) = new {
+        outcome.add(p, input, [Some(&old.root_row()), new.as_deref()], x).await?;
+    }
+    Ok(is_matched)
 }

@@ -113,27 +113,27 @@ async fn add(
 ) -> Result<bool, Error> {
     x.pause(1).await?;
     let Some(mut new) = writer.propose(root_row, &p.checks, x).await? else { return Ok(false) };
-    let mut xmax = 0;
+    let (mut xmax, mut old) = (0, None);
     if let Some(conflict) = &p.conflict
         && let arbiter = (new.member.arbiter, conflict.lock)
         && let Some(existing) = Box::pin(conflict::find_in(&new.member.writer, arbiter, &new.row, x)).await?
     {
-        let Some(updated) = Box::pin(update(p, conflict, existing, &new, writer, x)).await? else {
+        let Some([was, updated]) = Box::pin(update(p, conflict, existing, &new, writer, x)).await? else {
             return Ok(false);
         };
-        (new, xmax) = (updated, conflict::locker(x));
+        (old, new, xmax) = (Some(was), updated, conflict::locker(x));
     } else {
         writer.insert(&new, &p.checks, x).await?;
     }
     if p.returning.is_some() {
-        let mut row = new.root_row();
-        row.push(Datum::Int8(xmax));
-        returned.add(p.returning.as_ref(), &row, x).await?;
+        let (old, new) = (old.map(|old| old.root_row()), new.root_row());
+        let row = [&new[..], &[Datum::Int8(xmax)]].concat();
+        returned.add(p.returning.as_ref(), &row, [old.as_deref(), Some(&new)], x).await?;
     }
     Ok(true)
 }
 
-/// Does what ON CONFLICT says to the row that is in the way. `None`: it stays as it is.
+/// Does what ON CONFLICT says to the row that is in the way: what it was, and what it is. `None`: it stays as it is.
 async fn update(
     p: &InsertPlan,
     conflict: &ConflictPlan,
@@ -141,7 +141,7 @@ async fn update(
     proposed: &Found,
     writer: &mut Writer<'_>,
     x: &mut Exec<'_>,
-) -> Result<Option<Found>, Error> {
+) -> Result<Option<[Found; 2]>, Error> {
     let (ConflictAction::Update { set, exprs, filter }, Some(value)) = (&conflict.action, locked) else {
         return Ok(None);
     };
@@ -162,5 +162,5 @@ async fn update(
     x.first_change(&old.key)?;
     let (set, mut row) = (old.member.positions_of(set), old.row.clone());
     set.iter().zip(values).for_each(|(at, value)| row[*at] = value);
-    writer.update(&old, row, &set, checks, x).await
+    Ok(writer.update(&old, row, &set, checks, x).await?.map(|new| [old, new]))
 }

@@ -62,7 +62,7 @@ async fn fill_view(session: &mut Session, mut table: TableDescriptor) -> Result<
         target: builder::target(target.clone()),
         using: Vec::new(),
         filter: None,
-        returning: Vec::new(),
+        returning: Default::default(),
     };
     let all = builder::select([ExprKind::Star(Vec::new()).into()], Some(source), None);
     let mut rows = None;

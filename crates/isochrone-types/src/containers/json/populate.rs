@@ -56,7 +56,7 @@ fn assemble(values: Vec<Datum>, ty: Type, fields: &Fields, settings: &Settings) 
     }
 }
 
-fn value(json: &str, declared: Type, base: &Datum, settings: &Settings) -> Result<Datum> {
+pub(crate) fn value(json: &str, declared: Type, base: &Datum, settings: &Settings) -> Result<Datum> {
     crate::catalog::to_domain(declared, settings, |ty| match (Kind::of(json), ty) {
         (Kind::Null, _) => Ok(Datum::Null),
         (_, Type::Json | Type::Jsonb) => parse_text(ty, json, settings),

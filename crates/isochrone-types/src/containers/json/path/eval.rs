@@ -31,6 +31,10 @@ impl Item {
         Item { json: self.json.directory().part(value), moment: None }
     }
 
+    pub fn moment(&self) -> Option<&Datum> {
+        self.moment.as_ref()
+    }
+
     fn kind(&self) -> Kind {
         Kind::of(&self.json)
     }
@@ -44,6 +48,14 @@ impl Item {
             .then(|| read::string(&self.json, settings))
             .transpose()
     }
+}
+
+/// What `$name` stands for.
+#[derive(Clone, Copy)]
+pub(crate) enum Variables<'a> {
+    Object(&'a Jsonb),
+    /// The values of PASSING, among which dates and times keep their types.
+    Row(&'a crate::containers::record::Fields, &'a [Datum]),
 }
 
 struct Sequence<'a> {
@@ -62,7 +74,7 @@ struct Scope<'a> {
     context: &'a EvalContext<'a>,
     root: &'a Item,
     current: &'a Item,
-    variables: &'a Jsonb,
+    variables: Variables<'a>,
     last: i64,
     /// Arrays are wrapped and unwrapped as needed.
     lax: bool,
@@ -87,7 +99,7 @@ impl Path {
     pub fn find(
         &self,
         document: &Jsonb,
-        variables: &Jsonb,
+        variables: Variables<'_>,
         zoned: bool,
         any: bool,
         context: &EvalContext<'_>,
@@ -116,6 +128,18 @@ pub(super) fn is_like(text: &str, pattern: &str, flags: &str, c: &EvalContext<'_
 }
 
 impl<'a> Scope<'a> {
+    fn variable(&self, name: &str) -> Result<Option<Item>> {
+        let value = match self.variables {
+            Variables::Object(object) => return self.member(object, name),
+            Variables::Row(fields, values) => fields.iter().position(|f| *f.0 == *name).map(|at| &values[at]),
+        };
+        let Some(value) = value else { return Ok(None) };
+        let (ty, mut text) = (value.natural_type(), Text::new(self.context.settings));
+        write::value(value, ty, ",", &mut text)?;
+        let moment = (ty.category() == crate::Category::DateTime).then(|| value.clone());
+        Ok(write::finish(text, true)?.as_json().map(|json| Item { moment, ..Item::of(json) }))
+    }
+
     fn sequence(&self) -> Sequence<'a> {
         Sequence { items: Vec::new(), room: Room::new(self.context.settings) }
     }
@@ -173,7 +197,7 @@ impl<'a> Scope<'a> {
             Node::Context("@") => self.current.clone(),
             Node::Context(_) => Item::of(self.last.to_string()),
             Node::Literal(json) => Item::of(&**json),
-            Node::Variable(name) => self.member(self.variables, name)?.ok_or_else(|| {
+            Node::Variable(name) => self.variable(name)?.ok_or_else(|| {
                 Error::new(SqlState::UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""))
             })?,
             Node::Chain(first, accessors) => return self.chain(first, accessors, out),
