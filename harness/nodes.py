@@ -12,10 +12,13 @@ from types import TracebackType
 from typing import Self
 
 from .checks import WAIT_SECONDS_MAX, require, until
+from .postgres import VERSION
 from .processes import Process, directory, free_port, run, show
 
 BINARY = Path(os.environ.get("ISOCHRONE_BIN", "target/release/isochrone")).resolve()
 STOP_SIGNAL = signal.Signals["SIG" + os.environ.get("STOP_SIGNAL", "KILL")]
+# The flags of whichever command creates a cluster.
+FOUNDING_FLAGS = [f"--postgres={VERSION}"] if VERSION else []
 
 # The port of a service at a node.
 Ports = Callable[[str, int], int]
@@ -109,6 +112,8 @@ class Cluster:
         ]
         if self.size > 1 or node > 1:
             command += ["--join", ",".join(self.address("cluster", each) for each in self.founders() or [1])]
+        else:
+            command += FOUNDING_FLAGS
         return [word.replace("{n}", str(node)) for word in command]
 
     def form(self) -> None:
@@ -116,7 +121,7 @@ class Cluster:
         if self.size > 1:
             for process in self.nodes.values():
                 process.await_output("isochrone init")
-            self.operate("init", *self.init_flags)
+            self.operate("init", *FOUNDING_FLAGS, *self.init_flags)
         self.await_service()
 
     def operate(self, *words: str, node: int = 1, seconds: float = 120) -> str:

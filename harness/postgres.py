@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -9,10 +10,12 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from .checks import until
+from .checks import require, until
 from .processes import Process, directory, free_port, run
 
-POSTGRES = Path(os.environ.get("POSTGRES_BINDIR", "/usr/lib/postgresql/15/bin"))
+# If it is set, Isochrone imitates this major version, and is compared with it.
+VERSION = os.environ.get("POSTGRES_VERSION", "")
+POSTGRES = Path(os.environ.get("POSTGRES_BINDIR", f"/usr/lib/postgresql/{VERSION or 15}/bin"))
 FOR_BENCHMARKS = "-c shared_buffers=1GB -c max_wal_size=4GB"
 STANDBYS = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
 
@@ -23,11 +26,17 @@ class Primary(NamedTuple):
     pids: list[int]  # Also of its standbys.
 
 
+def installed_version() -> int:
+    """The major version of the programs in POSTGRES."""
+    return int(re.findall(r"\d+", run(POSTGRES / "postgres", "--version"))[0])
+
+
 @contextlib.contextmanager
 def primary(
     options: str = "", standbys: int = 0, locale: str = "C", port: int = 0, password: str = ""
 ) -> Iterator[Primary]:
     """`options` are those of `postgres`. If there are standbys, any one of them must have stored a commit."""
+    require(f"{POSTGRES} must have PostgreSQL {VERSION}", not VERSION or int(VERSION) == installed_version())
     user, port = None if os.getuid() else "postgres", port or free_port()
     login = f"host=127.0.0.1 port={port} user=root dbname=postgres password='{password}'"
     options += " -c synchronous_standby_names='ANY 1 (*)'" if standbys else ""

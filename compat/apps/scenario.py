@@ -16,13 +16,16 @@ import psycopg
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
 from harness.checks import until
 from harness.nodes import Cluster
+from harness.postgres import VERSION
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
 WAIT_SECONDS_MAX = 600
 
 
 def three_nodes(logs: pathlib.Path) -> Cluster:
-    return Cluster(3, ["--memory=2GB"], init_flags=["--default-isolation=read-committed"], logs=logs)
+    # With `--postgres 18`, the applications must get their level without asking for it.
+    flags = [] if VERSION == "18" else ["--default-isolation=read-committed"]
+    return Cluster(3, ["--memory=2GB"], init_flags=flags, logs=logs)
 
 
 class Scenario:

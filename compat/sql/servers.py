@@ -1,6 +1,7 @@
-"""PostgreSQL 15 and Isochrone as the comparisons configure them, and a client that asks them in the simple protocol.
+"""PostgreSQL and Isochrone as the comparisons configure them, and a client that asks them in the simple protocol.
 
-Needs PostgreSQL's server (Debian: postgresql-15) and psycopg 3. ISOCHRONE_BIN names the binary.
+Needs PostgreSQL's server (Debian: postgresql-15) and psycopg 3. ISOCHRONE_BIN names the binary,
+and POSTGRES_VERSION another version than 15 for both servers.
 """
 import collections, contextlib, pathlib, select, sys
 
