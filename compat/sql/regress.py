@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Scores PostgreSQL 15's regression files, statement by statement, against a live PostgreSQL.
+"""Scores PostgreSQL's regression files, statement by statement, against a live PostgreSQL of their version, 15 or 18.
 
 A statement passes if both servers give the same SQLSTATE, or the same tag, column names and rows (in the same order if it
 ends with an ORDER BY). A statement that fails because an earlier one did counts as failed. EXPLAIN runs but is not
@@ -8,6 +8,7 @@ counted, since plans differ. psql's own commands are left out.
 import argparse, json, os, re, subprocess, time
 
 from servers import Client, difference, isochrone, postgres
+from harness.postgres import installed_version
 
 # The files about SQL itself: not those about storage, access methods, replication, administration or extensibility.
 CORE = """aggregates alter_table arrays bit boolean case char comments constraints copy2 create_index create_table
@@ -17,14 +18,22 @@ join json jsonb limit matview merge name namespace numeric numerology plpgsql po
 returning rowtypes select select_distinct select_distinct_on select_having select_implicit select_into sequence strings
 subselect temp text time timestamp timestamptz timetz transactions triggers truncate tsrf union updatable_views update
 uuid varchar window with""".split()
+# The files about SQL that 16 to 18 added. They have also split `generated` in two.
+NEWER = "generated_virtual sqljson sqljson_jsontable sqljson_queryfuncs without_overlaps".split()
+DEBIAN_RELEASES = {15: "bookworm", 18: "forky"}
 
 TOKEN = re.compile(r"""--[^\n]*|/\*.*?\*/|[eE]'(?:[^'\\]|\\.|'')*'|'[^']*'|"[^"]*"|(\$(?:[A-Za-z_]\w*)?\$).*?\1|\\;|\\[^\n]*"""
                    r"""|::|:'\w+'|:?\w[\w$]*|\s+|.""", re.S)
 
 
-def fetch():
+def default_files(version):
+    half = sorted(CORE)[::2]
+    return half if version == 15 else ["generated_stored" if name == "generated" else name for name in half] + NEWER
+
+
+def fetch(version):
     script = os.path.join(os.path.dirname(__file__), "../debian_source.sh")
-    return subprocess.check_output([script, "bookworm", "postgresql-15"], text=True).strip() + "/src/test/regress"
+    return subprocess.check_output([script, DEBIAN_RELEASES[version], f"postgresql-{version}"], text=True).strip() + "/src/test/regress"
 
 
 def statements(directory, name):
@@ -59,14 +68,15 @@ def statements(directory, name):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("files", nargs="*", default=sorted(CORE)[::2], help="default: the odd half of the core list")
-    parser.add_argument("--source", help="src/test/regress of PostgreSQL 15; fetched from Debian if not given")
+    parser.add_argument("files", nargs="*", help="default: the odd half of the core list, and for 18 its new files")
+    parser.add_argument("--source", help="src/test/regress of that PostgreSQL; fetched from Debian if not given")
     parser.add_argument("--failures", default=os.devnull, help="a file for the failures, as lines of JSON")
     args = parser.parse_args()
     passed = total = 0
+    version = installed_version()
     with postgres() as pg, isochrone() as iso, open(args.failures, "w") as failures:
-        directory = os.path.abspath(args.source or fetch())
-        for name in ["test_setup", *args.files]:
+        directory = os.path.abspath(args.source or fetch(version))
+        for name in ["test_setup", *(args.files or default_files(version))]:
             clients, same, began = [Client(port, zone="America/Los_Angeles") for port in (pg, iso)], [], time.time()
             clients[0].ask("SET statement_timeout = '28s'")  # One query of `aggregates` takes PostgreSQL seconds.
             for sql, outer, copy in statements(directory, name):
