@@ -133,6 +133,14 @@ class Runner(unittest.TestCase):
         self.soak(runs=["build"], code=1)
         self.soak("first", "third", runs=[], code=2, shows="no such step: third")
 
+    def test_a_twin_for_18_has_the_scores_of_its_step_unless_it_has_its_own(self) -> None:
+        (self.ci / "steps.sh").write_text(STEPS.replace("second", "first-18"))
+        self.write(**{"first-18": "echo 9 pass, 2 differ"})
+        self.soak("first-18", runs=["first-18"], code=1, shows="falls short")
+        with (self.ci / "scores.txt").open("a") as scores:
+            scores.write("first-18  {>=9} pass\n")
+        self.soak("first-18", runs=["first-18"])
+
     def test_each_real_score_belongs_to_a_step(self) -> None:
         for name in "steps.sh", "scores.txt":
             shutil.copy(HERE / name, self.ci)

@@ -19,16 +19,20 @@ table() {
 
   row harness 10 binary harness/selftest.py
   row grammar 10 tests grammar
-  row regress 20 binary regress
+  both regress 20 binary regress
   row sqllogictest 30 binary sqllogictest
   row roundtrip 10 binary roundtrip
   row schemas 15 binary schemas
+  row tools-18 15 binary as_18 isolated sql/tools
+  row pagila-18 15 binary as_18 pagila_by_tools
+  row pgtap 60 binary pgtap
   row sql-fuzzer 20 binary sql_fuzzer
   row isolation 40 binary isolation
   row schedules 20 binary isolated sql/schedules --seed "$seed" --seeds $((200 * factor)) \
     --online $((10 * factor))
   row definitions 30 binary fuzzer definitions --seeds $((40 * factor))
   row features 30 binary fuzzer features --seeds $((6 * factor))
+  both newer 30 binary beside_18 fuzzer newer --seeds $((10 * factor))
   row pgvector 20 binary pgvector --seeds $((12 * factor))
   row undo 90 binary fuzzer undo --seeds $((2000 * factor))
   row decoding 20 binary fuzzer decoding --seeds $((5 * factor))
@@ -41,14 +45,14 @@ table() {
   done
 
   for name in psycopg psycopg2 asyncpg node-postgres tokio-postgres; do
-    row "driver-$name" 30 binary driver "$name"
+    both "driver-$name" 30 binary driver "$name"
   done
-  row driver-tls 30 binary drivers_over_tls
+  both driver-tls 30 binary drivers_over_tls
   for name in django alembic rails sequelize jdbc typeorm drizzle prisma sqlalchemy-suite django-suite; do
-    row "orm-$name" 30 binary orm "$name"
+    both "orm-$name" 30 binary orm "$name"
   done
   for name in procrastinate graphile-worker pg-boss dbos gitea synapse wagtail prefect airflow workflows; do
-    row "app-$name" 20 binary applications run --only isochrone "$name"
+    both "app-$name" 20 binary applications run --only isochrone "$name"
   done
   row rows-read 40 binary applications rows_read --timeout 20s procrastinate pg-boss dbos gitea
 
@@ -97,6 +101,12 @@ table() {
   row macos 90 nothing .ci/platforms macos
 }
 
+# both ROW: the row, and its twin NAME-18, in which Isochrone imitates PostgreSQL 18.
+both() {
+  row "$@"
+  row "$1-18" "$2" "$3" as_18 "${@:4}"
+}
+
 # Installation
 
 # debian TOOL PACKAGE: installs the package unless the machine has the tool.
@@ -108,6 +118,21 @@ debian() {
 use_python() {
   PATH=$(installed venv 'psycopg[binary]==3.3.11' confluent-kafka==2.16.2 uv==0.14.0)/bin:$PATH
 }
+
+# beside_18 COMMAND..: compares with PostgreSQL 18, which is installed unless POSTGRES_BINDIR has it. It does
+# not go into the cache, which the server's user may be unable to read.
+beside_18() {
+  if [[ $("${POSTGRES_BINDIR:-}/postgres" --version 2>/dev/null) != *") 18."* ]]; then
+    need micromamba
+    chmod 711 "$scratch"
+    micromamba create -qy -p "$scratch/postgres" -c conda-forge postgresql=18.6
+    export POSTGRES_BINDIR=$scratch/postgres/bin
+  fi
+  "$@"
+}
+
+# as_18 COMMAND..: also gives Isochrone the flag `--postgres 18`.
+as_18() { POSTGRES_VERSION=18 beside_18 "$@"; }
 
 # input NAME: prints the path of a test set that no registry has.
 input() {
@@ -193,7 +218,11 @@ fuzzer() { isolated "sql/$1" --nodes 3 --seed "$seed" "${@:2}"; }
 
 simulate() { "$ISOCHRONE_BIN" sim "$@"; }
 
-postgres_tests() { tests=$(compat/debian_source.sh bookworm postgresql-15)/src/test; }
+postgres_tests() {
+  local release=bookworm
+  [ "${POSTGRES_VERSION:-}" != 18 ] || release=forky
+  tests=$(compat/debian_source.sh "$release" "postgresql-${POSTGRES_VERSION:-15}")/src/test
+}
 
 grammar() {
   postgres_tests
@@ -225,6 +254,17 @@ schemas() {
   pagila=$(input pagila)
   temporal=$(input temporal)
   isolated apps/schemas --pagila "$pagila" --temporal "$temporal"
+}
+
+pagila_by_tools() {
+  pagila=$(input pagila)
+  isolated sql/tools --pagila "$pagila" dumps
+}
+
+pgtap() {
+  install_debian postgresql-15-pgtap
+  tests=$(compat/debian_source.sh trixie pg-partman)
+  isolated sql/pgtap "$tests"
 }
 
 # Debian 12 has no pgvector. This server is not installed in the cache, which its user may be unable to read.
@@ -359,7 +399,7 @@ row() {
   else
     install_tools
   fi
-  "${@:4}"
+  if [ "${POSTGRES_VERSION:-}" = 18 ]; then beside_18 "${@:4}"; else "${@:4}"; fi
   [ ! -s "$ISOCHRONE_SKIPS" ] || skip "$(paste -sd';' "$ISOCHRONE_SKIPS")"
   exit
 }
