@@ -18,7 +18,7 @@
 
 pub mod address;
 pub mod doctor;
-pub mod isolation;
+pub mod flags;
 pub mod security;
 
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};

@@ -14,7 +14,7 @@ use isochrone_catalog::roles::Roles;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
-use isochrone_gateway::defaults::isolation;
+use isochrone_gateway::defaults::cluster;
 use isochrone_gateway::sequences;
 use isochrone_jobs::state;
 use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
@@ -381,7 +381,7 @@ impl Attempt {
         let attempt = self.db.env().random.next_u64();
         let new_ids = self.take_table_ids(attempt, wanted.len() as u32).await?;
         let ids = BTreeMap::from_iter(wanted.into_iter().zip(new_ids));
-        let level = system.0.get(&isolation::key()).filter(|_| self.job.options.cluster);
+        let settings = cluster::NAMES.map(cluster::key).into_iter().filter(|_| self.job.options.cluster);
         let mut restored = Restored {
             job: Job {
                 sqlstate: SUCCEEDED.into(),
@@ -394,7 +394,7 @@ impl Attempt {
             },
             same_cluster: consumer.system_id().await? == manifest.cluster,
             roles: root.roles.clone(),
-            rows: Vec::from_iter(level.map(|row| (isolation::key(), row.clone()))),
+            rows: settings.filter_map(|key| system.0.get(&key).cloned().map(|row| (key, row))).collect(),
             databases: Vec::new(),
         };
         for source in sources {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use isochrone_base::{Bytes, Key, KeyRange, keyspace, version};
 use isochrone_catalog::roles::{PUBLIC, Roles};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
-use isochrone_gateway::defaults::isolation;
+use isochrone_gateway::defaults::cluster;
 
 use crate::archive::CLUSTER;
 
@@ -31,7 +31,10 @@ pub(crate) type DatabaseSettings = BTreeMap<u32, BTreeMap<String, String>>;
 pub(crate) fn spans(database: u32) -> Vec<KeyRange> {
     match database {
         FIRST_DATABASE => vec![KeyRange::prefix(&keyspace::DEFAULT)],
-        CLUSTER => vec![KeyRange::prefix(&keyspace::DEFAULT), KeyRange::prefix(&isolation::key())],
+        CLUSTER => {
+            let own = cluster::NAMES.map(|name| KeyRange::prefix(&cluster::key(name)));
+            [KeyRange::prefix(&keyspace::DEFAULT)].into_iter().chain(own).collect()
+        }
         _ => Vec::new(),
     }
 }

@@ -26,7 +26,7 @@ pub trait Host: Any + Send + Sync {
     /// The name of any label of an enum that a committed row can hold (NL1).
     fn newest_label(&self, database: u32, ty: u32, order: f32) -> Option<String>;
     /// The system tables and functions.
-    fn registry(&self) -> &'static Registry;
+    fn registry(&self, dialect: crate::dialect::Dialect) -> &'static Registry;
     /// What runs the bodies of routines.
     fn interpreter(&self) -> &'static dyn Interpreter;
     /// The samples of tables.

@@ -17,6 +17,7 @@ pub mod channels;
 pub mod codec;
 pub mod collations;
 pub mod descriptor;
+pub mod dialect;
 pub mod etcd;
 pub mod extensions;
 pub mod former_key;

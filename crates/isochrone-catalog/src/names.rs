@@ -22,9 +22,10 @@ use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Error, SqlState, Type};
 
+use crate::dialect::Dialect;
 use crate::host::Host;
 use crate::links::Link;
-use crate::registry::SystemTable;
+use crate::registry::{Registry, SystemTable};
 use crate::schemas::{ALIAS, SYSTEM};
 use crate::snapshot::{CatalogSnapshot, Object, VIRTUAL_SCHEMAS, index_oid};
 
@@ -68,9 +69,16 @@ pub struct Names {
     pub origin: Option<crate::origin::Origin>,
     /// The session's name for the first superuser, if it logged in under an unknown name.
     pub alias: Option<Arc<str>>,
+    /// Which system catalogs there are.
+    pub dialect: Dialect,
 }
 
 impl Names {
+    /// The system tables and functions.
+    pub fn registry(&self) -> &'static Registry {
+        self.db.registry(self.dialect)
+    }
+
     /// All databases that one can connect to: name and oid.
     pub fn databases(&self) -> Vec<(Arc<str>, u32)> {
         let root = self.db.committed();
@@ -119,9 +127,9 @@ impl Names {
         match self.snapshot.object(schema, name) {
             Some(object) => Some(Found::Stored(object)).filter(|found| self.admits(schema, found.oid())),
             None if name.starts_with(STATEMENTS) && self.extension_schema(STATEMENTS) == Some(schema) => {
-                self.db.registry().table("isochrone", name).map(Found::Computed)
+                self.registry().table("isochrone", name).map(Found::Computed)
             }
-            None => self.db.registry().table(schema, name).map(Found::Computed),
+            None => self.registry().table(schema, name).map(Found::Computed),
         }
     }
 
@@ -216,7 +224,7 @@ impl Names {
     pub fn name_of(&self, oid: u32) -> Option<(String, String)> {
         let (schema, name) = match self.snapshot.name_of(oid) {
             Some(found) => found,
-            None => self.db.registry().tables().find(|t| t.oid == oid).map(|t| (t.schema, t.name))?,
+            None => self.registry().tables().find(|t| t.oid == oid).map(|t| (t.schema, t.name))?,
         };
         Some((schema.to_string(), name.to_string()))
     }

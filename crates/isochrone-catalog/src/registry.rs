@@ -7,7 +7,8 @@ use isochrone_kv::BoxFuture;
 use isochrone_types::{Datum, Error, Type};
 
 use crate::Names;
-use crate::descriptor::ColumnDescriptor;
+use crate::descriptor::{ColumnDescriptor, TableDescriptor};
+use crate::dialect::Dialect;
 use crate::relation::{SessionFunction, VirtualContext, VirtualTable};
 use crate::session_state::SessionShared;
 
@@ -53,6 +54,8 @@ pub struct SystemTable {
     pub oid: u32,
     /// Its columns, system columns included.
     pub columns: Vec<ColumnDescriptor>,
+    /// The version of PostgreSQL whose columns and rows it has.
+    pub dialect: Dialect,
     /// The names of the columns by which rows are found quickly.
     pub keys: &'static [&'static str],
     /// The query, if it is a view.
@@ -65,6 +68,11 @@ impl SystemTable {
     /// Is it a table in PostgreSQL, and not a view? Those have oids that never change.
     pub fn is_catalog(&self) -> bool {
         self.oid < FIRST_VIEW_OID
+    }
+
+    /// Our own tables have none, since their oids may change.
+    pub fn has_row_type(&self) -> bool {
+        self.schema != "isochrone"
     }
 
     /// Its columns but the system columns.
@@ -109,6 +117,8 @@ pub type FindFunction = fn(&str, &[Type], &Names, &Arc<SessionShared>) -> Option
 /// All system tables and functions.
 pub struct Registry {
     schemas: BTreeMap<&'static str, BTreeMap<&'static str, Arc<SystemTable>>>,
+    /// The row types of PostgreSQL's relations, by the relation's oid.
+    rows: BTreeMap<u32, Arc<TableDescriptor>>,
     /// Finds a function that reads the catalog or the session.
     pub function: FindFunction,
     /// Finds, by name, a subquery that system views share.
@@ -123,10 +133,22 @@ impl Registry {
         query: fn(&str) -> Option<&'static str>,
     ) -> Registry {
         let mut schemas = BTreeMap::<_, BTreeMap<_, _>>::new();
+        let mut rows = BTreeMap::new();
         for table in tables {
+            if table.has_row_type() {
+                let (schema, name, columns) = (table.schema.into(), table.name.into(), table.columns.clone());
+                let parts =
+                    TableDescriptor { oid: table.oid, schema, name, columns, ..TableDescriptor::default() };
+                rows.insert(table.oid, Arc::new(parts));
+            }
             schemas.entry(table.schema).or_default().insert(table.name, Arc::new(table));
         }
-        Registry { schemas, function, query }
+        Registry { schemas, rows, function, query }
+    }
+
+    /// The name and the fields of a type, if it is that of a system table's rows.
+    pub fn row_parts(&self, ty: Type) -> Option<&Arc<TableDescriptor>> {
+        self.rows.get(&ty.relation()?)
     }
 
     /// A table by schema and name.

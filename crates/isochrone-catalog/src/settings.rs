@@ -42,6 +42,7 @@ use units::{parse_ms, parse_real};
 pub use users::Definer;
 pub use words::{Freshness, UNCOMMITTED, isolation_name, parse_isolation};
 
+use crate::dialect;
 pub use crate::setting_text::{parse_bool, split_path};
 
 /// Settings with a dot in their name that a session may make up.
@@ -300,6 +301,18 @@ impl Settings {
             self.initial.insert(name.to_ascii_lowercase(), value.to_string());
         }
         self.committed = self.session.clone();
+        if name.eq_ignore_ascii_case(dialect::SETTING) { self.follow_dialect() } else { Ok(()) }
+    }
+
+    /// Sets the defaults that depend on `postgres_version`.
+    fn follow_dialect(&mut self) -> Result<(), Error> {
+        let dialect = self.dialect();
+        self.set_fixed("server_version", dialect.server_version());
+        self.set_fixed("server_version_num", dialect.server_version_num());
+        if !self.level_chosen {
+            self.set_initial("default_transaction_isolation", dialect.isolation())?;
+            self.level_chosen = false;
+        }
         Ok(())
     }
 
@@ -462,6 +475,7 @@ impl Settings {
             "lc_monetary",
             "lc_numeric",
             "lc_time",
+            dialect::SETTING,
         ] {
             hash.update(get(name).as_bytes());
             hash.update([0]);

@@ -148,7 +148,7 @@ impl CatalogView for SessionView {
     }
 
     fn function(&self, name: &str, args: &[Type]) -> Option<Arc<SessionFunction>> {
-        let found = (self.names.db.registry().function)(name, args, &self.names, &self.shared)?;
+        let found = (self.names.registry().function)(name, args, &self.names, &self.shared)?;
         if found.session_bound {
             self.bound.store(true, Ordering::Relaxed);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_api::doctor::{Diagnose, Diagnosis};
-use isochrone_api::isolation::DefaultIsolation;
+use isochrone_api::flags::StoreFlag;
 use isochrone_api::security::SecurityRequest;
 use isochrone_api::{Request, Response};
 use isochrone_base::Bytes;
@@ -28,8 +28,8 @@ pub async fn call(address: &str, request: &Request) -> Result<Response, Error> {
     ask(address, request.encode()).await
 }
 
-/// Asks it to store a default isolation level.
-pub async fn default_isolation(address: &str, request: &DefaultIsolation) -> Result<Response, Error> {
+/// Asks it to store a flag as a cluster setting.
+pub async fn store_flag(address: &str, request: &StoreFlag) -> Result<Response, Error> {
     ask(address, request.encode()).await
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use isochrone_api::doctor::{Diagnose, NODE_NOT_SERVING};
-use isochrone_api::isolation::{DefaultIsolation, LEVELS};
+use isochrone_api::flags::{ISOLATION_LEVELS, POSTGRES_VERSIONS, StoreFlag};
 use isochrone_api::{Request, Response};
 use isochrone_base::NodeId;
 
@@ -44,9 +44,13 @@ pub struct InitArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     pub wait: u64,
     /// The isolation level of transactions that choose none; programs written for PostgreSQL expect read-committed.
-    /// Fails if SET CLUSTER SETTING has set another. [default: serializable]
-    #[arg(long, value_name = "LEVEL", value_parser = LEVELS)]
+    /// Fails if SET CLUSTER SETTING has set another. [default: serializable, or read-committed with --postgres 18]
+    #[arg(long, value_name = "LEVEL", value_parser = ISOLATION_LEVELS)]
     pub default_isolation: Option<String>,
+    /// The version of PostgreSQL that clients are shown: its number, its system catalogs, and for 18 its default
+    /// isolation level. Fails if SET CLUSTER SETTING has set another. [default: 15]
+    #[arg(long, value_name = "VERSION", value_parser = POSTGRES_VERSIONS)]
+    pub postgres: Option<String>,
 }
 
 /// clap's view of [`isochrone_api::address::check`].
@@ -85,8 +89,8 @@ async fn run_command(args: InitArgs) -> Result<i32> {
         ),
     }
     crate::cert::name_authority(&args.cluster).await;
-    if let Some(level) = args.default_isolation {
-        store_level(&args.cluster, &DefaultIsolation(level), Duration::from_secs(args.wait)).await?;
+    for flag in StoreFlag::given(args.default_isolation, args.postgres) {
+        store_flag(&args.cluster, &flag, Duration::from_secs(args.wait)).await?;
     }
     Ok(0)
 }
@@ -102,21 +106,21 @@ async fn await_service(address: &str) {
     }
 }
 
-/// Asks until the node serves and has stored the level, at most for `wait`.
-async fn store_level(address: &str, level: &DefaultIsolation, wait: Duration) -> Result<()> {
-    let mut waited = Duration::ZERO;
+/// Asks until the node serves and has stored the flag, at most for `wait`.
+async fn store_flag(address: &str, flag: &StoreFlag, wait: Duration) -> Result<()> {
+    let (name, mut waited) = (flag.flag.name, Duration::ZERO);
     loop {
-        let why = match admin::default_isolation(address, level).await {
+        let why = match admin::store_flag(address, flag).await {
             Ok(Response::Lines(lines)) => {
                 println!("{}", lines.join("\n"));
                 return Ok(());
             }
             Ok(Response::NotYet { why }) | Err(admin::Error::Unreachable(why)) => why,
             Ok(other) => return Err(admin::unexpected(other)),
-            Err(admin::Error::Refused(why)) => bail!("{address} did not take --default-isolation: {why}"),
+            Err(admin::Error::Refused(why)) => bail!("{address} did not take {name}: {why}"),
         };
         if waited >= wait {
-            bail!("--default-isolation was not stored within {} s: {why}; run this again", wait.as_secs());
+            bail!("{name} was not stored within {} s: {why}; run this again", wait.as_secs());
         }
         tokio::time::sleep(ASK_EVERY).await;
         waited += ASK_EVERY;

@@ -420,6 +420,7 @@ impl DdlContext<'_> {
             role: self.query.roles[1],
             origin: None,
             alias: self.query.alias.clone(),
+            dialect: self.session_settings.dialect(),
         }
     }
 

@@ -1,11 +1,13 @@
 //! From a SET or RESET clause to the text that its setting takes.
 
+use isochrone_base::version;
+use isochrone_catalog::dialect;
 use isochrone_gateway::defaults::Change;
 use isochrone_plan::bind::types::data_type;
 use isochrone_syntax::ast::{SettingChange, SettingValue};
 use isochrone_syntax::quote_ident;
 use isochrone_types::text::{parse_text, to_text};
-use isochrone_types::{Error, Settings};
+use isochrone_types::{Error, Settings, upgrade};
 
 use crate::DdlContext;
 
@@ -29,6 +31,11 @@ pub fn setting_text(name: &str, values: &[SettingValue]) -> Result<String, Error
 
 /// The clause of a database, a role or a routine.
 pub(crate) fn resolve(ctx: &DdlContext<'_>, change: &SettingChange) -> Result<Change, Error> {
+    if let SettingChange::Set(name, _) | SettingChange::FromCurrent(name) = change
+        && name.eq_ignore_ascii_case(dialect::SETTING)
+    {
+        upgrade::require(&**ctx.db.store(), version::POSTGRES_18, dialect::SETTING)?;
+    }
     Ok(match change {
         SettingChange::Set(name, values) => Change::Set(name.clone(), setting_text(name, values)?),
         SettingChange::FromCurrent(name) => Change::Set(name.clone(), ctx.session_settings.get(name)?),

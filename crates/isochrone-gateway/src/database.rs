@@ -8,6 +8,7 @@ use std::time::Duration;
 use isochrone_base::{Timestamp, bank, task};
 use isochrone_catalog::call::Interpreter;
 use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::host::Host;
 use isochrone_catalog::registry::Registry;
 use isochrone_catalog::session_state::InDatabase;
@@ -80,7 +81,7 @@ impl Database {
         store: Arc<dyn KvStore>,
         env: Env,
         name: &str,
-        registry: fn() -> &'static Registry,
+        registry: fn(isochrone_catalog::dialect::Dialect) -> &'static Registry,
         interpreter: &'static dyn Interpreter,
     ) -> Arc<Database> {
         let services = Services::new(store.clone(), env.clone());
@@ -306,8 +307,8 @@ impl Host for Database {
         self.schema.newest_label(Place { database, ty, order: order.to_bits() })
     }
 
-    fn registry(&self) -> &'static Registry {
-        (self.schema.registry)()
+    fn registry(&self, dialect: Dialect) -> &'static Registry {
+        (self.schema.registry)(dialect)
     }
 
     fn interpreter(&self) -> &'static dyn Interpreter {

@@ -7,18 +7,19 @@
 //!        keeps what it began with, as in PostgreSQL. What the client says at the start goes before that.
 //!   DS2  A change is part of the transaction that makes it.
 //!   DS4  A login does without the rows only if its node has read them since the last change of the
-//!        catalog. ALTER DATABASE is such a change, so only the cluster's isolation level can be out of date.
+//!        catalog. ALTER DATABASE is such a change, so only the cluster's own defaults can be out of date.
 //!
 //! Failure: while the system keys cannot be read a session begins with what its node has read last, and is warned; if that
 //! is nothing or too old (DS4), it does not begin: it might silently be weaker than was asked for.
 
-pub mod isolation;
+pub mod cluster;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, KeyRange, Timestamp, bank, keyspace};
+use isochrone_catalog::dialect;
 use isochrone_catalog::settings::{SEED, Settings};
 use isochrone_jobs::Schedule;
 use isochrone_kv::{BoxFuture, KvStore, KvTxn, Lock, ScanOptions, TxnOptions};
@@ -40,8 +41,8 @@ const REFRESH: Schedule =
 /// The defaults that the system keys hold.
 #[derive(Clone)]
 pub struct Stored {
-    /// The cluster's isolation level.
-    pub isolation: Option<String>,
+    /// Those of the cluster, by name.
+    pub cluster: Vec<(String, String)>,
     /// Those of the first database, by name.
     pub first_database: Vec<(String, String)>,
 }
@@ -94,9 +95,8 @@ impl Defaults {
     async fn read(&self, db: &Database) -> Result<Stored, Error> {
         let (version, at_ns) = (db.catalog().current().version, db.env().clock.monotonic_ns());
         let mut txn = db.store().begin(TxnOptions { read_only: true, ..TxnOptions::default() });
-        let (isolation, first_database) =
-            tokio::try_join!(biased; isolation::read(&mut *txn), read(db.store()))?;
-        let stored = Stored { isolation, first_database };
+        let (cluster, first_database) = tokio::try_join!(biased; cluster::read(&mut *txn), read(db.store()))?;
+        let stored = Stored { cluster, first_database };
         *lock(&self.0) = Some(Reading { stored: stored.clone(), version, at_ns, is_overdue: false });
         Ok(stored)
     }
@@ -149,7 +149,9 @@ impl Change {
                 let mut settings = Settings::default();
                 match &*stored(name) {
                     // PostgreSQL takes these from its configuration file, for which defaults stand in here.
-                    "log_connections" | "log_disconnections" => settings.set_initial(name, value)?,
+                    "log_connections" | "log_disconnections" | dialect::SETTING => {
+                        settings.set_initial(name, value)?
+                    }
                     _ => settings.set(name, Some(value), false)?,
                 }
                 let name = stored(name);

@@ -12,7 +12,7 @@ use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_types::{Error, SqlState};
 
 use crate::database::{CONNECT_WAIT_MAX, Database, lost_contact};
-use crate::defaults::{self, isolation};
+use crate::defaults;
 
 /// What a new session starts with.
 pub struct Login {
@@ -55,11 +55,9 @@ impl Database {
         let (role, all) = (root.roles.at_login(user)?, isochrone_catalog::roles::PUBLIC);
         let from = |source| move |(name, value)| (source, name, value);
         let stored = |source, role, database| root.roles.settings(role, database).map(from(source));
-        let cluster =
-            defaults.isolation.map(|level| ("configuration file", isolation::NAME.to_string(), level));
+        let cluster = defaults.cluster.into_iter().map(from("configuration file"));
         let first = defaults.first_database.into_iter().filter(|_| oid == root.database);
         let defaults: Vec<_> = cluster
-            .into_iter()
             .chain(stored("global", all, 0))
             .chain(first.map(from("database")))
             .chain(stored("database", all, oid))

@@ -13,7 +13,7 @@ pub(crate) struct Schema {
     /// The name of the first database.
     pub name: String,
     /// It is built at its first use.
-    pub registry: fn() -> &'static Registry,
+    pub registry: fn(isochrone_catalog::dialect::Dialect) -> &'static Registry,
     pub interpreter: &'static dyn Interpreter,
     pub catalog: CatalogCache,
     pub lease_changed: Event,
@@ -25,7 +25,7 @@ pub(crate) struct Schema {
 impl Schema {
     pub fn new(
         name: &str,
-        registry: fn() -> &'static Registry,
+        registry: fn(isochrone_catalog::dialect::Dialect) -> &'static Registry,
         interpreter: &'static dyn Interpreter,
     ) -> Schema {
         let (catalog, lease_changed, past, new_labels, defaults) = Default::default();

@@ -158,7 +158,7 @@ pub(crate) fn row(entry: Entry, s: &Source) -> Vec<Datum> {
     let mut row = s.blank();
     for (cell, at) in row.iter_mut().zip(s.context.columns) {
         let column = &s.table.columns[*at];
-        *cell = match entry.get(&column.name) {
+        *cell = match entry.get(crate::postgres_18::written_name(&column.name)) {
             Some("\\N") => Datum::Null,
             Some(value) => text::parse_text(&column.ty, value, s.context.eval.settings).unwrap_or_default(),
             None if column.name.ends_with("namespace") => Datum::Oid(SYSTEM_OID),

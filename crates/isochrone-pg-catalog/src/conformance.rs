@@ -12,7 +12,7 @@ const PROPERTIES: [(&str, &str, Option<i32>, Option<&str>); 12] = [
     ("2", "DATA SOURCE NAME", None, Some("")),
     ("13", "SERVER NAME", None, Some("")),
     ("17", "DBMS NAME", None, Some("PostgreSQL")),
-    ("18", "DBMS VERSION", None, Some("15.00.0000")),
+    ("18", "DBMS VERSION", None, None),
     ("23", "CURSOR COMMIT BEHAVIOR", Some(1), None),
     // SERIALIZABLE, unless a setting chooses another.
     ("26", "DEFAULT TRANSACTION ISOLATION", Some(8), None),
@@ -74,7 +74,9 @@ pub(crate) fn sql_features(_: &Source) -> Rows {
 }
 
 pub(crate) fn sql_implementation_info(s: &Source) -> Rows {
-    let row = |(id, name, number, text)| {
+    let version = format!("{}.00.0000", s.table.dialect.major());
+    let row = |(id, name, number, text): (_, _, _, Option<&str>)| {
+        let text = text.or((name == "DBMS VERSION").then_some(&*version));
         row!(s; implementation_info_id: id, implementation_info_name: name, integer_value: number,
             character_value: text)
     };

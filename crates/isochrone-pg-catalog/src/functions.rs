@@ -7,7 +7,6 @@ use isochrone_catalog::grants::acl_name;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::relation::{SessionCall, SessionFunction};
 use isochrone_catalog::session_state::SessionShared;
-use isochrone_catalog::settings::SERVER_VERSION;
 use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
 use isochrone_gateway::database::Database;
@@ -65,7 +64,8 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         ("version", 0) => constant(
             vec![],
             Text,
-            format!("PostgreSQL {} on {}, 64-bit", SERVER_VERSION, std::env::consts::ARCH).into(),
+            format!("PostgreSQL {} on {}, 64-bit", names.dialect.server_version(), std::env::consts::ARCH)
+                .into(),
         ),
         ("current_schemas", 1) => {
             let names = names.clone();

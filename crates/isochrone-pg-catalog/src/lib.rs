@@ -35,6 +35,7 @@ mod opclass;
 mod partition_constraint;
 mod placement;
 mod policies;
+mod postgres_18;
 mod privileges;
 mod relations;
 mod replication;
@@ -49,13 +50,15 @@ mod statistics;
 mod tables;
 mod text_search;
 mod topics;
+mod type_functions;
 mod types;
 mod usage;
 mod views;
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 
 use isochrone_catalog::Names;
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::registry::{Found, Registry};
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::session_state::SessionShared;
@@ -69,15 +72,15 @@ pub(crate) use self::source::{Row, Rows, Source};
 pub(crate) type MakeRows = for<'a> fn(&'a Source<'a>) -> BoxFuture<'a, Rows>;
 
 /// The tables and functions of this crate, for name resolution.
-pub fn registry() -> &'static Registry {
-    static REGISTRY: LazyLock<Registry> =
-        LazyLock::new(|| Registry::new(tables::all(), function, tables::query));
-    &REGISTRY
+pub fn registry(dialect: Dialect) -> &'static Registry {
+    static REGISTRIES: [OnceLock<Registry>; Dialect::ALL.len()] = [const { OnceLock::new() }; _];
+    REGISTRIES[dialect as usize].get_or_init(|| Registry::new(tables::all(dialect), function, tables::query))
 }
 
 fn function(name: &str, args: &[Type], names: &Names, session: &Arc<SessionShared>) -> Option<Found> {
     routines::find(name, args.len(), names, || functions::find(name, args, names, session))
         .or_else(|| defined_objects::find(name, args.len(), names))
+        .or_else(|| type_functions::find(name, args.len(), names))
 }
 
 /// The owner of what is built in.

@@ -123,7 +123,7 @@ fn named(table: &str, name: &str, names: &Names) -> Option<Vec<u32>> {
             all.extend(listed.map(|entry| entry.oid("oid")));
             all.extend(Type::all_scalar().filter(|ty| wanted.contains(&ty.name())).map(Type::oid));
         }
-        _ => all.extend(names.db.registry().tables().filter(|t| t.name == name).map(|t| t.oid)),
+        _ => all.extend(names.registry().tables().filter(|t| t.name == name).map(|t| t.oid)),
     }
     let links = Vec::from_iter(wanted.into_iter().map(Link::name));
     all.extend(catalog.enums.with(&links).map(|e| e.oid));

@@ -43,7 +43,7 @@ fn relation(names: &Names, oid: u32) -> Option<String> {
         Some(entry) => entry.table.kind(),
         None if names.snapshot.sequence_by_oid(oid).is_some() => "sequence",
         None if names.snapshot.index_by_oid(oid).is_some() => "index",
-        None if names.db.registry().tables().any(|t| t.oid == oid && t.is_catalog()) => "table",
+        None if names.registry().tables().any(|t| t.oid == oid && t.is_catalog()) => "table",
         None => "view",
     };
     Some(format!("{kind} {}", names.shown(oid)?))

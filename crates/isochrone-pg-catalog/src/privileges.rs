@@ -136,7 +136,7 @@ fn holds(
                 || oid == DATABASE_OWNER && groups.contains(&catalog.owner(catalog.database));
         }
         Kind::Table | Kind::Column | Kind::AnyColumn => {
-            let mut system = names.db.registry().tables();
+            let mut system = names.registry().tables();
             if (privilege, option) == ("SELECT", false)
                 && catalog.name_of(oid).is_none()
                 && system.any(|t| t.oid == oid && catalog.allows_as_monitor(role, t.schema, t.name))
@@ -247,7 +247,7 @@ fn has_column(oid: u32, relation: &str, column: &Datum, names: &Names) -> Result
     let columns: Vec<(&str, u32)> = match names.snapshot.table_by_oid(oid) {
         Some(e) => e.table.columns.iter().filter(|c| !c.hidden).map(|c| (c.name.as_str(), c.id)).collect(),
         None => {
-            let system = names.db.registry().tables().filter(|t| t.oid == oid);
+            let system = names.registry().tables().filter(|t| t.oid == oid);
             system.flat_map(|t| t.columns.iter().map(|c| (c.name.as_str(), c.id))).collect()
         }
     };

@@ -116,7 +116,10 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
         out.push(row);
     }
     out.extend(s.system().map(|v| {
-        class(s, v.oid, v.schema, v.name, if v.is_catalog() { "r" } else { "v" }, v.visible().count())
+        let mut row =
+            class(s, v.oid, v.schema, v.name, if v.is_catalog() { "r" } else { "v" }, v.visible().count());
+        set!(s, row; reltype: if v.has_row_type() { row_type_oid(v.oid) } else { 0 });
+        row
     }));
     Ok(out)
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::{ColumnDescriptor, SequenceDescriptor, TableDescriptor};
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::links::{Indexed, Linked};
 use isochrone_catalog::registry::SystemTable;
 use isochrone_catalog::relation::VirtualContext;
@@ -16,6 +17,8 @@ use isochrone_catalog::routines::Routine;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor};
 use isochrone_gateway::database::Database;
 use isochrone_types::{Datum, Error, Type};
+
+use crate::postgres_18;
 
 pub(crate) type Row = Vec<Datum>;
 pub(crate) type Rows = Result<Vec<Row>, Error>;
@@ -86,8 +89,10 @@ pub(crate) struct Source<'a> {
 impl<'a> Source<'a> {
     pub(crate) fn new(table: &'a SystemTable, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
         let read: Vec<_> = context.columns.iter().map(|at| &table.columns[*at]).collect();
+        let is_18 = table.dialect == Dialect::Postgres18;
         let blank = |c: &&ColumnDescriptor| match c.ty {
             Type::Oid if c.hidden => Datum::Oid(table.oid),
+            _ if is_18 && let Some(value) = postgres_18::usual_value(table.name, &c.name) => value,
             _ if !c.not_null => Datum::Null,
             Type::Bool => Datum::Bool(false),
             Type::Int2 => Datum::Int2(0),
@@ -127,7 +132,7 @@ impl<'a> Source<'a> {
 
     /// Where a column stands in a row; `None` if the query does not read it.
     pub fn place(&self, column: &str) -> Option<usize> {
-        self.read.iter().position(|c| c.name == column)
+        self.read.iter().position(|c| postgres_18::written_name(&c.name) == column)
     }
 
     /// A row from the values of all columns, in order.
@@ -147,6 +152,9 @@ impl<'a> Source<'a> {
                     row[at] = a.to_vector()?;
                 }
             }
+        }
+        for (at, column) in self.read.iter().enumerate().filter(|_| self.is_postgres_18()) {
+            postgres_18::convert(&column.name, column.ty, at, &mut rows);
         }
         Ok(rows)
     }
@@ -209,7 +217,7 @@ impl<'a> Source<'a> {
 
     /// The system's relations that the query can see rows of.
     pub fn system(&self) -> impl Iterator<Item = &'a Arc<SystemTable>> {
-        self.names.db.registry().tables().filter(|v| self.concerns(v.oid))
+        self.names.registry().tables().filter(|v| self.concerns(v.oid))
     }
 
     pub fn schema_oid(&self, schema: &str) -> u32 {

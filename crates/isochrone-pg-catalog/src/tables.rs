@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use isochrone_catalog::descriptor::ColumnDescriptor;
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::registry::{SystemTable, columns};
 use isochrone_catalog::relation::VirtualContext;
 use isochrone_kv::BoxFuture;
@@ -106,6 +107,7 @@ const PARTS: &[(&str, MakeRows)] = &[
     ("pg_stat_all_tables", later!(usage::tables)),
     ("pg_stat_archiver", now!(usage::idle_process)),
     ("pg_stat_bgwriter", now!(usage::idle_process)),
+    ("pg_stat_checkpointer", now!(no_counters)),
     ("pg_stat_recovery_prefetch", now!(no_counters)),
     ("pg_stat_wal", now!(no_counters)),
     ("pg_stat_database", later!(usage::databases)),
@@ -283,7 +285,7 @@ pub(crate) fn query(name: &str) -> Option<&'static str> {
 }
 
 /// Every system relation.
-pub(crate) fn all() -> Vec<SystemTable> {
+pub(crate) fn all(dialect: Dialect) -> Vec<SystemTable> {
     let relation = |schema, name, oid, text, query: Option<&'static str>| {
         let mut columns = columns(text);
         if oid < isochrone_catalog::registry::FIRST_VIEW_OID {
@@ -294,13 +296,19 @@ pub(crate) fn all() -> Vec<SystemTable> {
             );
         }
         let keys = crate::narrowing::keys(name);
-        SystemTable { schema, name, oid, columns, keys, query, read }
+        SystemTable { schema, name, oid, columns, dialect, keys, query, read }
     };
     let listed = include_str!("data/relations.txt").lines().skip(1).map(|line| {
         let [schema, name, oid, text] =
             line.splitn(4, ' ').collect::<Vec<_>>().try_into().expect("a line has four parts");
-        relation(schema, name, oid.parse().expect("the third is an oid"), text, query(name))
+        (schema, name, oid.parse().expect("the third is an oid"), text)
     });
+    let mut listed = Vec::from_iter(listed);
+    if dialect == Dialect::Postgres18 {
+        crate::postgres_18::reshape(&mut listed);
+    }
+    let listed =
+        listed.into_iter().map(|(schema, name, oid, text)| relation(schema, name, oid, text, query(name)));
     let own = OWN_TABLES.iter().zip(OWN_OIDS..).map(|(t, oid)| relation(OWN, t.0, oid, t.1, None));
     // Their oids lie below those of the restricted tables, because every role may read them.
     let statements = [

@@ -77,10 +77,12 @@ pub(crate) fn pg_type(s: &Source) -> Rows {
             typreceive: function("enum_recv"), typsend: function("enum_send"));
         out.extend(rows);
     }
-    for table in s.tables() {
-        let mut rows =
-            type_rows(s, row_type_oid(table.oid), &table.name, s.schema_oid(&table.schema), Type::Record);
-        set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: table.oid);
+    let system =
+        s.system().filter(|table| table.has_row_type()).map(|table| (table.oid, table.schema, table.name));
+    for (oid, schema, name) in s.tables().map(|table| (table.oid, &*table.schema, &*table.name)).chain(system)
+    {
+        let mut rows = type_rows(s, row_type_oid(oid), name, s.schema_oid(schema), Type::Record);
+        set!(s, rows[0]; typtype: "c", typcategory: "C", typrelid: oid);
         out.extend(rows);
     }
     Ok(out)

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use isochrone_api::address;
-/// The values of `--default-isolation`.
-pub use isochrone_api::isolation::{DefaultIsolation, LEVELS as ISOLATION_LEVELS};
+/// The flags that are cluster settings.
+pub use isochrone_api::flags::{ISOLATION_LEVELS, POSTGRES_VERSIONS, StoreFlag};
 /// The values of `--clock` and `--clock-error-max`.
 pub use isochrone_env::clocks::{Source, duration};
 /// The value of `--memory`.
@@ -54,8 +54,8 @@ pub struct ServerConfig {
     pub insecure: bool,
     /// Certificates, trust, audit.
     pub security: crate::security::SecurityConfig,
-    /// Stored as the cluster's default isolation level, unless SQL has set one. Default: the stored level stays.
-    pub default_isolation: Option<DefaultIsolation>,
+    /// Stored as cluster settings, unless SQL has set those. Default: the stored values stay.
+    pub stored_flags: Vec<StoreFlag>,
     /// How long clients get to finish when the server drains. Default 10 s.
     pub drain: Duration,
     /// How long a node whose storage has stopped tells clients why, before it drains and exits. Default 10 s.
@@ -88,7 +88,7 @@ impl ServerConfig {
             locality: Default::default(),
             insecure: false,
             security: Default::default(),
-            default_isolation: None,
+            stored_flags: Vec::new(),
             drain: Duration::from_secs(10),
             storage_failure_grace: Duration::from_secs(10),
             clock: Source::Fixed(OFFSET_MAX),

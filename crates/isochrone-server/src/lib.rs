@@ -19,7 +19,6 @@ pub mod audit;
 mod client_port;
 pub mod config;
 mod console;
-mod default_isolation;
 mod etcd;
 mod http;
 pub mod http_access;
@@ -38,6 +37,7 @@ mod runtimes;
 mod s3;
 pub mod security;
 mod server;
+mod stored_flags;
 mod units;
 
 pub use config::{NodeConfig, ServerConfig, Storage};

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use isochrone_api::doctor::Diagnose;
-use isochrone_api::isolation::DefaultIsolation;
+use isochrone_api::flags::StoreFlag;
 use isochrone_api::security::SecurityRequest;
 use isochrone_base::{Bytes, NodeId, version};
 use isochrone_net::{Audit, BoxFuture, Caller, Hello, Security, Service, Token, Trust, certs, tls};
@@ -24,8 +24,8 @@ use isochrone_node::cluster::Cluster;
 use isochrone_node::cluster::bootstrap::Bootstrap;
 
 use crate::ServerConfig;
-use crate::default_isolation::IsolationRequests;
 use crate::monitor::Monitor;
+use crate::stored_flags::FlagRequests;
 
 /// Longest wait for one node's answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -96,7 +96,7 @@ pub(crate) struct Certificates {
     pub join: Vec<String>,
     pub token: Option<Token>,
     pub inner: Arc<dyn Service>,
-    pub isolation: IsolationRequests,
+    pub flags: FlagRequests,
     pub monitor: Arc<Monitor>,
     /// The fields of the last `admin` event, until the next refresh.
     pub last_admin: Arc<Mutex<[String; 3]>>,
@@ -289,10 +289,10 @@ impl Service for Certificates {
         {
             self.audit_admin(caller, format!("{request:?}"));
         }
-        if let Some(request) = DefaultIsolation::decode(&payload) {
-            self.audit_admin(caller, format!("{request:?}"));
-            let isolation = self.isolation.clone();
-            return Box::pin(async move { Ok(isolation.answer(&request).await.encode()) });
+        if let Some(request) = StoreFlag::decode(&payload) {
+            self.audit_admin(caller, request.to_string());
+            let flags = self.flags.clone();
+            return Box::pin(async move { Ok(flags.answer(&request).await.encode()) });
         }
         if let Some(request) = Diagnose::decode(&payload) {
             self.audit_admin(caller, format!("{request:?}"));

@@ -35,11 +35,11 @@ use tokio::sync::watch;
 
 use crate::client_port::ClientPort;
 use crate::config::{ServerConfig, Source};
-use crate::default_isolation::IsolationRequests;
 use crate::http;
 use crate::monitor::Monitor;
 use crate::readiness::Readiness;
 use crate::runtimes::SessionThreads;
+use crate::stored_flags::FlagRequests;
 
 /// How long leaderships may take to go to other nodes when the server drains.
 const LEADERS_DRAIN: std::time::Duration = std::time::Duration::from_secs(5);
@@ -183,7 +183,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let bootstrap =
         Arc::new(Bootstrap::new(env.clone(), dir.clone(), address.clone(), listed, security.clone())?);
     let admission = ConnectionAdmission::new(bootstrap.clone());
-    let isolation = IsolationRequests::default();
+    let flags = FlagRequests::default();
     let readiness = Arc::new(Readiness::new(bootstrap.clone(), address.clone()));
     let monitor =
         Monitor::new(readiness.clone(), security.clone(), recorder.clone(), dir.clone(), memory.process);
@@ -193,7 +193,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         join: config.join.clone(),
         token: config.security.token.clone(),
         inner: admission.clone(),
-        isolation: isolation.clone(),
+        flags: flags.clone(),
         monitor: monitor.clone(),
         last_admin: Arc::default(),
     };
@@ -302,12 +302,12 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     };
     let database = Frontend::with_options(node.store.clone(), node.env.clone(), DATABASE, options);
     running.share_keys(&database);
-    isolation.open(&database);
-    let mut level = None;
-    if let Some(flag) = &config.default_isolation {
-        level = tokio::select! {
+    flags.open(&database);
+    let mut stored_flags = Vec::new();
+    for flag in &config.stored_flags {
+        tokio::select! {
             biased;
-            line = isolation.apply(flag) => Some(line?),
+            line = flags.apply(flag) => stored_flags.push(line?),
             _ = terminate.recv() => return Ok(1),
             _ = interrupt.recv() => return Ok(1),
         };
@@ -398,8 +398,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
             security.dir().join(isochrone_net::certs::CA).display()
         );
     }
-    if let Some(level) = level {
-        announce!("  {level}");
+    for line in stored_flags {
+        announce!("  {line}");
     }
     if cfg!(debug_assertions) {
         announce!("  This is a development build, not the one to measure: use \"cargo build --release\".");

@@ -15,7 +15,7 @@ use isochrone_base::version;
 use isochrone_cli::terminal::{self, LogWriter};
 use isochrone_cli::{demo, doctor, eprintln, init, node, placement, println, sql, upgrade, wal};
 use isochrone_env::memory::Allocator;
-use isochrone_server::config::{CORES_MAX, DefaultIsolation, ISOLATION_LEVELS, Threads};
+use isochrone_server::config::{CORES_MAX, ISOLATION_LEVELS, POSTGRES_VERSIONS, StoreFlag, Threads};
 use isochrone_server::{ServerConfig, Storage};
 use isochrone_sim::command::SimArgs;
 use tokio::signal::unix::{SignalKind, signal};
@@ -150,9 +150,13 @@ struct StartArgs {
     locality: Option<String>,
     /// The isolation level of transactions that choose none; programs written for PostgreSQL expect read-committed.
     /// It is stored for the whole cluster, and stays when the flag is left out. A level that SET CLUSTER SETTING has
-    /// set is kept, with a warning. [default: serializable]
+    /// set is kept, with a warning. [default: serializable, or read-committed with --postgres 18]
     #[arg(long, value_name = "LEVEL", value_parser = ISOLATION_LEVELS)]
     default_isolation: Option<String>,
+    /// The version of PostgreSQL that clients are shown: its number, its system catalogs, and for 18 its default
+    /// isolation level. It is stored like --default-isolation. [default: 15]
+    #[arg(long, value_name = "VERSION", value_parser = POSTGRES_VERSIONS)]
+    postgres: Option<String>,
     /// Trust every machine as this one: whoever reaches a port needs no TLS, and can read and change everything.
     /// The cluster port requires TLS all the same, once every member has joined with a token or has a certificate.
     #[arg(long)]
@@ -313,7 +317,7 @@ fn start(args: StartArgs) -> anyhow::Result<i32> {
     config.initial.database = args.initial_database;
     let locality = args.locality.unwrap_or_default();
     config.locality = locality.parse().map_err(|e| anyhow::anyhow!("--locality {locality}: {e}"))?;
-    config.default_isolation = args.default_isolation.map(DefaultIsolation);
+    config.stored_flags = StoreFlag::given(args.default_isolation, args.postgres);
     config.insecure = args.insecure;
     let token = args
         .token

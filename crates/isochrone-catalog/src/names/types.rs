@@ -54,6 +54,9 @@ impl Names {
         all.find(|t| t.0 == oid && t.1 == name)
             .map(|t| t.2)
             .or_else(|| Some(Type::row_of(catalog.table(self.schema_name(oid)?, name)?.table.oid)))
+            .or_else(|| {
+                self.registry().table(schema, name).filter(|t| t.has_row_type()).map(|t| Type::row_of(t.oid))
+            })
     }
 
     /// Schema and name of a user-defined type, or of its elements.
@@ -62,6 +65,7 @@ impl Names {
         let of_enum = catalog.enums.get(&ty.oid()).map(|e| (e.schema, &e.name));
         match of_enum.or_else(|| catalog.types.get(&ty.oid()).map(|t| (t.schema, &t.name))) {
             Some((schema, name)) => Some((self.schema_name(schema)?, name)),
+            None if let Some(parts) = self.registry().row_parts(ty) => Some((&parts.schema, &parts.name)),
             None => catalog.name_of(ty.relation()?),
         }
     }
@@ -70,6 +74,7 @@ impl Names {
     pub fn parts_of(&self, ty: Type) -> Option<&Arc<TableDescriptor>> {
         let own = self.snapshot.types.get(&ty.oid()).map(|t| &t.parts);
         own.or_else(|| Some(&self.snapshot.table_by_oid(ty.relation()?)?.table))
+            .or_else(|| self.registry().row_parts(ty))
     }
 
     /// The column `value` of a domain.
@@ -118,6 +123,10 @@ impl Names {
 impl ColumnDescriptor {
     /// Gives it a type, which may be a domain.
     pub fn declare(&mut self, ty: Type, names: &Names) -> Result<(), isochrone_types::Error> {
+        // Stored values could not follow the fields from one version of PostgreSQL to the other.
+        if let Some(parts) = names.registry().row_parts(ty.element().unwrap_or(ty)) {
+            return Err(Error::unsupported(format!("a column of the row type of {}", parts.name)));
+        }
         self.collation = names.domain_collation(ty).cloned();
         let is_kept = ty.has_domain() && ty != Type::REFCURSOR;
         (self.ty, self.domain) = (names.plain(ty)?, is_kept.then_some(ty));

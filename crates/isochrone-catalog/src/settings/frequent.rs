@@ -8,6 +8,7 @@ use super::logging::Logging;
 use super::units::parse_ms;
 use super::words::{Freshness, UNCOMMITTED, parse_freshness, parse_isolation};
 use super::{Settings, Values};
+use crate::dialect::{self, Dialect};
 
 #[derive(Clone, Debug)]
 pub(super) struct Frequent {
@@ -24,6 +25,7 @@ pub(super) struct Frequent {
     is_replica: bool,
     freshness: Freshness,
     logging: Logging,
+    dialect: Dialect,
 }
 
 impl Frequent {
@@ -39,6 +41,7 @@ impl Frequent {
             lock_timeout: timeout("lock_timeout"),
             isolation: level.and_then(parse_isolation).unwrap_or(Isolation::Serializable),
             logging: Logging::of(values),
+            dialect: Dialect::named(get(dialect::SETTING)),
             is_uncommitted: level == Some(UNCOMMITTED),
             is_deferrable: get("default_transaction_deferrable") == Some("on"),
             is_read_only: get("default_transaction_read_only") == Some("on"),
@@ -50,6 +53,11 @@ impl Frequent {
 }
 
 impl Settings {
+    /// `postgres_version`.
+    pub fn dialect(&self) -> Dialect {
+        self.frequent.dialect
+    }
+
     /// `statement_timeout`, if set.
     pub fn statement_timeout(&self) -> Option<Duration> {
         self.frequent.statement_timeout

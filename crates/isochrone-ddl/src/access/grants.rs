@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use isochrone_catalog::grants::{Grants, Kind, OWNER, bits, privilege};
-use isochrone_catalog::host::Host;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::oids::FIRST_USER_OID;
 use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
@@ -144,7 +143,8 @@ pub(super) async fn grant(
             {
                 return Err(Error::unsupported("revoking privileges on built-in functions"));
             }
-            let system = ctx.db.registry().tables().filter(|table| schemas.iter().any(|s| s == table.schema));
+            let system =
+                ctx.names().registry().tables().filter(|table| schemas.iter().any(|s| s == table.schema));
             let (schemas, catalog) = (oids(ctx, schemas)?, ctx.catalog());
             let revokes_built_ins = grant.revoke
                 && ["function", "routine"].contains(word)

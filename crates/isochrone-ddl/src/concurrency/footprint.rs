@@ -128,6 +128,7 @@ impl Footprint {
                 role: SUPERUSER,
                 origin: None,
                 alias: None,
+                dialect: Default::default(),
             };
             Tracer { footprint: &mut footprint, change, names }.trace();
         }

@@ -290,7 +290,8 @@ impl Binder<'_> {
         }
         let (table, source) = self.present_name(table)?;
         self.note_place(name, alias.is_some())?;
-        match self.catalog.relation(&table)? {
+        let recorded = source.as_ref().and_then(|source| self.recorded_system_table(source));
+        match recorded.map_or_else(|| self.catalog.relation(&table), |t| Ok(Some(Relation::Virtual(t))))? {
             Some(Relation::Table(t)) => {
                 let t = self.with_stamp(t);
                 self.note(name.span, Binding::Object(t.oid));

@@ -95,6 +95,22 @@ impl Binder<'_> {
         self.operator(symbol, left, right)
     }
 
+    /// The fields of a routine's `record` are known only when it runs. This makes the left one of two such rows fail
+    /// then (42804) if it cannot be compared with the right one.
+    fn checked_against(&self, l: Expr, r: &Expr) -> Expr {
+        let is_open = |e: &Expr| e.ty == Type::Record && matches!(e.kind, Kind::Param(_));
+        if !(is_open(&l) && r.ty.is_row() || is_open(r) && l.ty.is_row()) || !r.is_plain() {
+            return l;
+        }
+        let ty = l.ty;
+        super::rows::computed("comparable row", vec![l, r.clone()], ty, |a, c| {
+            if let [Datum::Record(l), Datum::Record(r)] = a {
+                l.check_comparable(r, c.settings)?;
+            }
+            Ok(a[0].clone())
+        })
+    }
+
     /// Makes `l op r`.
     pub(crate) fn operator(&mut self, op: &str, l: Expr, r: Expr) -> Result<Expr, Error> {
         if let (Some(l), Some(r)) = (constructed(&l), constructed(&r)) {
@@ -109,6 +125,7 @@ impl Binder<'_> {
                 "cannot compare rows with dissimilar columns",
             ));
         }
+        let l = self.checked_against(l, &r);
         self.check_remainder(op, [l.ty, r.ty])?;
         let mut operands = [l, r];
         self.share_domain(op, &mut operands)?;
@@ -256,6 +273,7 @@ impl Binder<'_> {
         negated: bool,
     ) -> Result<Expr, Error> {
         let (a, b) = (self.expr(a)?, self.expr(b)?);
+        let a = self.checked_against(a, &b);
         let collation = self.collations.operands.clone();
         let mut distinct = |a: Expr, b: Expr, collation| {
             if let Some(value) = self.defined_distinct(&a, &b)? {

@@ -9,13 +9,21 @@ use isochrone_types::{Error, SqlState, Type};
 
 use super::Binder;
 use super::from::joined;
+use super::types::INPUT_ERROR_COLUMNS;
 use crate::bind::log_functions::{self, gives_rows};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel, SetCall};
 
 /// Does the built-in function of this name return a set?
 pub(super) fn gives_set(name: &str) -> bool {
-    is_set_function(name) || gives_rows(name) || name == "ts_stat"
+    is_set_function(name) || gives_rows(name) || computed_columns(name).is_some()
+}
+
+/// The columns of a function whose rows a scalar call of the same name gives, as an array.
+fn computed_columns(name: &str) -> Option<(&'static str, &'static [(&'static str, Type)])> {
+    let all: [(_, &[_]); 2] =
+        [("ts_stat", &statistics::COLUMNS), ("pg_input_error_info", &INPUT_ERROR_COLUMNS)];
+    all.into_iter().find(|known| known.0 == name)
 }
 
 /// Takes out the calls whose values the expressions need, directly or not.
@@ -71,8 +79,8 @@ impl Binder<'_> {
             let channels = self.call(name, args)?;
             return self.set_call("unnest", vec![channels]);
         }
-        if name == "ts_stat" {
-            let function = SetFunction::of_records("ts_stat", statistics::COLUMNS.to_vec());
+        if let Some((name, columns)) = computed_columns(name) {
+            let function = SetFunction::of_records(name, columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.scalar_call(name, args)?] });
         }
         if let Some(f) = log_functions::find(name) {

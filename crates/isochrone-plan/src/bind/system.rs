@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::ColumnDescriptor;
+use isochrone_catalog::descriptor::{ColumnDescriptor, ViewSource};
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::relation::VirtualTable;
 use isochrone_syntax::compile;
 use isochrone_syntax::stack::Depth;
@@ -14,6 +15,14 @@ use crate::expr::{ColId, Expr, Kind};
 use crate::rel::Rel;
 
 impl Binder<'_> {
+    /// A definition reads a system table in the shape that it was made with, whatever the session is shown. It has
+    /// recorded the columns just if that was not the shape of earlier releases.
+    pub(super) fn recorded_system_table(&self, source: &ViewSource) -> Option<Arc<dyn VirtualTable>> {
+        let dialect = if source.columns.is_empty() { Dialect::Postgres15 } else { Dialect::Postgres18 };
+        let names = self.catalog.names().filter(|names| source.oid == 0 && names.dialect != dialect)?;
+        Some(names.db.registry(dialect).table(&source.schema, &source.name)?)
+    }
+
     /// The rows of a relation of the system, and a column id for each of its columns.
     pub(super) fn read_virtual(
         &mut self,
@@ -58,9 +67,6 @@ impl Binder<'_> {
     /// In a view of the system: the part of views that a name stands for.
     pub(super) fn system_part(&mut self, name: &str) -> Result<Option<BoundQuery>, Error> {
         let names = self.catalog.names().filter(|_| self.views.system && name.starts_with('_'));
-        names
-            .and_then(|names| (names.db.registry().query)(name))
-            .map(|text| self.query_text(text))
-            .transpose()
+        names.and_then(|names| (names.registry().query)(name)).map(|text| self.query_text(text)).transpose()
     }
 }

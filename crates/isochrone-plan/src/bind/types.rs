@@ -14,6 +14,10 @@ const CHARACTERS_MAX: i64 = 10_485_760;
 /// Longest text that is read as the name of a type while a statement runs.
 const NAME_BYTES_MAX: usize = 64 << 10;
 
+/// The columns of `pg_input_error_info`.
+pub const INPUT_ERROR_COLUMNS: [(&str, Type); 4] =
+    [("message", Type::Text), ("detail", Type::Text), ("hint", Type::Text), ("sql_error_code", Type::Text)];
+
 /// The built-in type a name means; 42704 when there is none, 0A000 for PostgreSQL's types that we lack.
 pub fn data_type(t: &TypeName) -> Result<Type, Error> {
     with_bounds(built_in_element(t)?, t)
@@ -80,6 +84,10 @@ pub(super) fn declared_element(t: &TypeName, names: &Names) -> Result<Type, Erro
         },
     };
     names.require_usage(&t.name)?;
+    if names.registry().row_parts(ty.element().unwrap_or(ty)).is_some() {
+        let version = isochrone_base::version::POSTGRES_18;
+        isochrone_types::upgrade::require(&**names.db.store(), version, "the row type of a system table")?;
+    }
     modified(ty, t)
 }
 

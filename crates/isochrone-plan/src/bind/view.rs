@@ -11,6 +11,7 @@ use std::sync::Arc;
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
 use isochrone_syntax::name::Name;
@@ -262,12 +263,12 @@ impl Binder<'_> {
             && !recording.sources.iter().any(is_meant)
             && let Some(found) = names.find(name)?
         {
-            let columns = names
-                .snapshot
-                .table_by_oid(found.oid())
-                .into_iter()
-                .flat_map(|e| &e.table.columns)
-                .filter(|c| !c.hidden);
+            let columns = match &found {
+                // See `Binder::recorded_system_table`.
+                Found::Computed(table) if table.dialect != Dialect::default() => &table.columns[..],
+                _ => names.snapshot.table_by_oid(found.oid()).map_or(&[][..], |e| &e.table.columns),
+            };
+            let columns = columns.iter().filter(|c| !c.hidden);
             recording.sources.push(ViewSource {
                 schema: names.name_of(found.oid()).unwrap_or_default().0,
                 qualified: name.schema.is_some(),

@@ -64,7 +64,9 @@ async fn the_level_of_the_cluster_is_the_weakest_default() {
 async fn the_flag_replaces_a_flag_but_not_what_sql_has_set() {
     let store = TestStore::upgrading(1).remove(0);
     let db = database_on(store.clone());
-    let offer = async |level| db.offer_default_isolation(level).await.map(Option::unwrap);
+    let offer = async |level| {
+        db.offer_cluster_default("default_transaction_isolation", level).await.map(Option::unwrap)
+    };
     assert_eq!(offer("read committed").await.unwrap_err().sqlstate.code(), "55000");
     store.finish_upgrade();
     assert_eq!(offer("read committed").await.unwrap(), "read committed");

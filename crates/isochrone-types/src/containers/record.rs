@@ -245,6 +245,27 @@ impl Record {
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
     }
 
+    /// 42804 if a comparison gets to fields of different types, or to the end of only one of the rows.
+    pub fn check_comparable(&self, other: &Record, settings: &Settings) -> Result<()> {
+        let mismatch = |message: String| Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        let (own, others) = (self.fields(settings)?, other.fields(settings)?);
+        for (at, ((_, a), (_, b))) in own.iter().zip(&*others).enumerate() {
+            let (a, b) = (settings.catalog.plain(*a)?, settings.catalog.plain(*b)?);
+            if !a.same_base(b) && a != Type::Unknown && b != Type::Unknown {
+                let ([a, b], n) = ([a, b].map(|ty| settings.catalog.type_name(ty.base())), at + 1);
+                return mismatch(format!(
+                    "cannot compare dissimilar column types {a} and {b} at record column {n}"
+                ));
+            } else if self.get(at) != other.get(at) {
+                return Ok(());
+            }
+        }
+        if own.len() == others.len() {
+            return Ok(());
+        }
+        mismatch("cannot compare record types with different numbers of columns".to_owned())
+    }
+
     /// Converts to a composite type, field by field.
     pub(crate) fn cast(&self, to: Type, context: CastContext, settings: &Settings) -> Result<Datum> {
         let (given, wanted) = (self.fields(settings)?, settings.catalog.fields(to)?);

@@ -1,7 +1,8 @@
 //! The settings that PostgreSQL does not have.
 
+use crate::dialect;
 use crate::settings::checks;
-use crate::settings::definition::Context::Superuser;
+use crate::settings::definition::Context::{Backend, Superuser};
 use crate::settings::definition::{Category, MAX, Setting, boolean, choice, integer, real, string};
 use crate::settings::logging::{TRACE_RATE_DEFAULT, check_trace_parent};
 use crate::settings::units::Unit;
@@ -22,6 +23,8 @@ const ISOCHRONE: &[Setting] = &[
     integer("max_slot_retention_size", "-1", -1..=MAX, "How much data growth a new slot may cause.")
         .unit(Unit::KILOBYTES)
         .bare(),
+    choice(dialect::SETTING, "15", &dialect::VALUES, "The version of PostgreSQL that the session is shown.")
+        .context(Backend),
     integer("pushdown_after_rows", "128", 0..=MAX, "How many rows a scan reads before pushdown starts."),
     string("read_freshness", "strong", "How stale reads may be.").check(checks::freshness),
     real(

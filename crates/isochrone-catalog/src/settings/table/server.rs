@@ -1,14 +1,15 @@
 //! PostgreSQL's settings that a session can only read. Those that describe machinery which Isochrone lacks
 //! are left out, unless clients depend on them.
 
+use crate::dialect::Dialect;
 use crate::settings::definition::Context::{Internal, Postmaster, Sighup};
 use crate::settings::definition::{Category, Setting, boolean, choice, integer, real, string};
 use crate::settings::units::Unit;
 
 /// What `server_version` says. Clients parse the number in front.
-pub const SERVER_VERSION: &str = concat!("15.0 (Isochrone ", env!("CARGO_PKG_VERSION"), ")");
+pub const SERVER_VERSION: &str = Dialect::Postgres15.server_version();
 /// What `server_version_num` says.
-pub const SERVER_VERSION_NUM: &str = "150000";
+pub const SERVER_VERSION_NUM: &str = Dialect::Postgres15.server_version_num();
 
 pub(super) const CATEGORIES: &[Category] = &[
     ("Autovacuum", AUTOVACUUM),

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, NodeId, ShardId, keyspace, version};
 use isochrone_catalog::descriptor::TableDescriptor;
-use isochrone_catalog::settings::isolation_name;
+use isochrone_catalog::dialect::{self, Dialect};
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object};
-use isochrone_gateway::defaults::isolation;
+use isochrone_gateway::defaults::cluster;
+use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
-use isochrone_kv::{Isolation, KvStore};
 use isochrone_placement::{CLUSTER_SETTINGS, Constraints, Settings, TableRef, Target, ZONE_SETTINGS};
 use isochrone_syntax::ast::{Expr, PlacementStatement, Utility, Zone};
 use isochrone_syntax::name::Name;
@@ -217,8 +217,8 @@ pub(crate) async fn run(
             transfer_leader(&session.ctx, ShardId(*shard), NodeId(*node)).await.map(|()| "ALTER SHARD")?
         }
         _ if !store.has_version(version::PLACEMENT) => return Err(upgrade::refusal("placement")),
-        SetClusterSetting(name, level) if name == isolation::NAME => {
-            session.ctx.db.set_default_isolation(level.as_deref()).await?;
+        SetClusterSetting(name, value) if cluster::NAMES.contains(&&**name) => {
+            session.ctx.db.set_cluster_default(name, value.as_deref()).await?;
             "SET CLUSTER SETTING"
         }
         SetClusterSetting(name, value) => {
@@ -255,8 +255,8 @@ async fn show_zone(
 ) -> Result<Reply, Error> {
     let targets = targets(names, zone)?;
     let settings = placement(&**ctx.db.store())?.settings().await.map_err(kv_error)?;
-    let level = ctx.db.default_isolation().await?;
-    Ok(("SHOW", Some(show(&settings, level.as_deref(), &targets, only)?)))
+    let defaults = ctx.db.cluster_defaults().await?;
+    Ok(("SHOW", Some(show(&settings, &defaults, &targets, only)?)))
 }
 
 /// Gives the command tag.
@@ -379,7 +379,7 @@ fn partitions(table: &TableDescriptor) -> Vec<Vec<Datum>> {
 
 fn show(
     settings: &Settings,
-    level: Option<&str>,
+    defaults: &[(String, String)],
     targets: &[(Target, &str)],
     only: Option<&str>,
 ) -> Result<Vec<Vec<Datum>>, Error> {
@@ -389,11 +389,12 @@ fn show(
             targets.iter().find_map(|(target, source)| Some([name, settings.get(*target, name)?, source]));
         set.unwrap_or([name, default, "default"])
     });
-    let level = match level {
-        Some(level) => [isolation::NAME, level, "cluster"],
-        None => [isolation::NAME, isolation_name(Isolation::default()), "default"],
-    };
-    let mut rows = rows.chain((targets.len() == 1).then_some(level));
+    let stored = |name: &str| defaults.iter().find(|set| set.0 == name).map(|set| &*set.1);
+    let dialect = Dialect::named(stored(dialect::SETTING));
+    let of_sessions = [(cluster::ISOLATION, dialect.isolation()), (dialect::SETTING, dialect.major())].map(
+        |(name, default)| stored(name).map_or([name, default, "default"], |value| [name, value, "cluster"]),
+    );
+    let mut rows = rows.chain(of_sessions.into_iter().filter(|_| targets.len() == 1));
     let Some(only) = only else { return Ok(rows.map(|row| row.map(Datum::text).to_vec()).collect()) };
     let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized setting \"{only}\""));
     Ok(vec![vec![Datum::text(rows.find(|row| row[0] == only).ok_or_else(missing)?[1])]])

@@ -21,6 +21,7 @@ impl Transaction {
             role: settings.role(),
             origin: None,
             alias: settings.alias(),
+            dialect: settings.dialect(),
         }
     }
 

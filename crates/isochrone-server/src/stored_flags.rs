@@ -1,38 +1,35 @@
-//! Stores the level that `--default-isolation` names, for `isochrone start` and for `isochrone init`.
+//! Stores the flags that are cluster settings, for `isochrone start` and for `isochrone init`.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use isochrone_api::Response;
-use isochrone_api::isolation::DefaultIsolation;
+use isochrone_api::flags::{Flag, StoreFlag};
 use isochrone_sql::session::Frontend;
 
-/// A starting node tries this often to store the level, with this pause; then it exits.
+/// A starting node tries this often to store a flag, with this pause; then it exits.
 const ATTEMPTS_MAX: usize = 120;
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Answers requests for a default level, once the node has a database.
+/// Answers requests to store a flag, once the node has a database.
 #[derive(Clone, Default)]
-pub(crate) struct IsolationRequests(Arc<OnceLock<Weak<Frontend>>>);
+pub(crate) struct FlagRequests(Arc<OnceLock<Weak<Frontend>>>);
 
-impl IsolationRequests {
+impl FlagRequests {
     pub fn open(&self, database: &Arc<Frontend>) {
         let _second = self.0.set(Arc::downgrade(database));
     }
 
-    pub async fn answer(&self, flag: &DefaultIsolation) -> Response {
+    pub async fn answer(&self, flag: &StoreFlag) -> Response {
         let Some(database) = self.0.get().and_then(Weak::upgrade) else {
             return Response::NotYet { why: "the node is starting".into() };
         };
-        let (level, name) = (flag.in_sql(), &flag.0);
-        let refused =
-            |why| Response::Error { message: format!("--default-isolation {name} has no effect: {why}") };
-        match database.offer_default_isolation(&level).await {
-            Ok(Some(now)) if now == level => {
-                Response::Lines(vec![format!("default isolation level: {level}")])
-            }
+        let (value, Flag { setting, meaning, .. }) = (flag.in_sql(), flag.flag);
+        let refused = |why| Response::Error { message: format!("{flag} has no effect: {why}") };
+        match database.offer_cluster_default(setting, &value).await {
+            Ok(Some(now)) if now == value => Response::Lines(vec![format!("{meaning}: {value}")]),
             Ok(Some(now)) => refused(format!(
-                "SQL has set the level to {now}; change it with SET CLUSTER SETTING default_transaction_isolation"
+                "SQL has set the {meaning} to {now}; change it with SET CLUSTER SETTING {setting}"
             )),
             Ok(None) => Response::NotYet { why: "the setting was reset meanwhile".into() },
             Err(e) if matches!(e.sqlstate.code(), "57P03" | "55P03" | "40001" | "40003") => {
@@ -42,9 +39,9 @@ impl IsolationRequests {
         }
     }
 
-    /// For a node that starts: stores the level before the first session begins. Returns a line for the operator,
-    /// which is a warning if the cluster keeps another level.
-    pub async fn apply(&self, flag: &DefaultIsolation) -> anyhow::Result<String> {
+    /// For a node that starts: stores a flag before the first session begins. Returns a line for the operator,
+    /// which is a warning if the cluster keeps another value.
+    pub async fn apply(&self, flag: &StoreFlag) -> anyhow::Result<String> {
         let mut last = Response::NotYet { why: String::new() };
         for _ in 0..ATTEMPTS_MAX {
             last = self.answer(flag).await;
@@ -57,6 +54,6 @@ impl IsolationRequests {
                 _ => tokio::time::sleep(PAUSE).await,
             }
         }
-        anyhow::bail!("--default-isolation {} could not be stored: {last:?}", flag.0)
+        anyhow::bail!("{flag} could not be stored: {last:?}")
     }
 }

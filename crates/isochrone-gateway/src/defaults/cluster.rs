@@ -1,0 +1,78 @@
+//! The cluster settings that are defaults of sessions: the weakest ones, in every database.
+//!
+//!     key `s` name        who set it (0: a flag, 1: SQL), then the value as SHOW prints it
+//!
+//! Invariant DS3: a flag never replaces a value that SQL has set. A flag stays in a node's command line for
+//! years, and a restart must not undo what an operator has chosen since.
+
+use isochrone_base::{Bytes, Key, keyspace, version};
+use isochrone_catalog::dialect;
+use isochrone_catalog::settings::Settings;
+use isochrone_kv::{KvStore, KvTxn, Lock, TxnOptions};
+use isochrone_types::store_error::kv_error;
+use isochrone_types::{Error, upgrade};
+
+use crate::services::Services;
+
+/// The setting behind `--default-isolation`.
+pub const ISOLATION: &str = "default_transaction_isolation";
+
+/// Their names, which are those of the session settings that they are the defaults of.
+pub const NAMES: [&str; 2] = [ISOLATION, dialect::SETTING];
+
+const BY_FLAG: u8 = 0;
+const BY_SQL: u8 = 1;
+
+/// The key of one of them.
+pub fn key(name: &str) -> Key {
+    [&[keyspace::SYSTEM, b's'], name.as_bytes()].concat()
+}
+
+fn decode(row: &[u8]) -> Result<(u8, String), Error> {
+    let (&source, value) = row.split_first().ok_or_else(|| Error::corrupted("a cluster setting is empty"))?;
+    Ok((source, String::from_utf8_lossy(value).into_owned()))
+}
+
+/// The row for a value; 22023 if the setting has no such value, and 55000 while some nodes would not heed it.
+fn encode(store: &dyn KvStore, source: u8, name: &str, value: &str) -> Result<Bytes, Error> {
+    let mut settings = Settings::default();
+    settings.set_initial(name, value)?;
+    let since = if name == ISOLATION { version::CONCURRENCY } else { version::POSTGRES_18 };
+    upgrade::require(store, since, &format!("the cluster setting {name}"))?;
+    Ok([&[source], settings.get(name)?.as_bytes()].concat().into())
+}
+
+/// The names and values of those that are set.
+pub(super) async fn read(txn: &mut dyn KvTxn) -> Result<Vec<(String, String)>, Error> {
+    let mut all = Vec::new();
+    for name in NAMES {
+        if let Some(row) = txn.get(&key(name), Lock::None).await.map_err(kv_error)? {
+            all.push((name.to_owned(), decode(&row)?.1));
+        }
+    }
+    Ok(all)
+}
+
+impl Services {
+    /// The names and values of the cluster's defaults that are set.
+    pub async fn cluster_defaults(&self) -> Result<Vec<(String, String)>, Error> {
+        read(&mut *self.store().begin(TxnOptions { read_only: true, ..TxnOptions::default() })).await
+    }
+
+    /// SET CLUSTER SETTING, or RESET for `None`. Sessions that begin afterwards have the value.
+    pub async fn set_cluster_default(&self, name: &str, value: Option<&str>) -> Result<(), Error> {
+        let row = value.map(|value| encode(&**self.store(), BY_SQL, name, value)).transpose()?;
+        isochrone_jobs::state::update(&**self.store(), &key(name), |_| Ok(row.clone())).await
+    }
+
+    /// Applies a flag, unless SQL has set the value (DS3). Returns the value that holds now.
+    pub async fn offer_cluster_default(&self, name: &str, value: &str) -> Result<Option<String>, Error> {
+        let row = encode(&**self.store(), BY_FLAG, name, value)?;
+        let change = |old: Option<Bytes>| match old.as_deref().map(decode).transpose()? {
+            Some((BY_SQL, _)) => Ok(old),
+            _ => Ok(Some(row.clone())),
+        };
+        isochrone_jobs::state::update(&**self.store(), &key(name), change).await?;
+        Ok(self.cluster_defaults().await?.into_iter().find(|set| set.0 == name).map(|set| set.1))
+    }
+}
