@@ -15,7 +15,10 @@ use std::cmp::Ordering;
 
 use crate::search::vector::{self, Vector};
 
+mod json;
 mod regression;
+#[cfg(test)]
+mod tests;
 pub use regression::takes_pairs;
 
 /// Most bytes that a `string_agg`, and most elements that an `array_agg` collects. More is 54000.
@@ -47,6 +50,8 @@ enum Kind {
     AvgInterval,
     Min,
     Max,
+    /// `any_value`.
+    First,
     And,
     Or,
     BitAnd,
@@ -60,10 +65,7 @@ enum Kind {
     CountPairs,
     /// By its place in [`NAMES`].
     Pairs(u8),
-    Json {
-        object: bool,
-        binary: bool,
-    },
+    Json(json::Form),
     Spread {
         numeric: bool,
         sample: bool,
@@ -115,7 +117,7 @@ enum Acc {
     Squares(Box<(Numeric, Numeric)>),
 }
 
-/// The names of all aggregates.
+/// The names of all aggregates but [`RECENT_NAMES`].
 pub const NAMES: &[&str] = &[
     "count",
     "sum",
@@ -156,9 +158,30 @@ pub const NAMES: &[&str] = &[
     "regr_syy",
 ];
 
+/// The names of those that nodes of cluster version 3 lack.
+pub const RECENT_NAMES: &[&str] = &[
+    "any_value",
+    "json_agg_strict",
+    "jsonb_agg_strict",
+    "json_object_agg_strict",
+    "jsonb_object_agg_strict",
+    "json_object_agg_unique",
+    "jsonb_object_agg_unique",
+    "json_object_agg_unique_strict",
+    "jsonb_object_agg_unique_strict",
+];
+
 /// Is there an aggregate of this name?
 pub fn is_aggregate(name: &str) -> bool {
-    NAMES.contains(&name)
+    NAMES.contains(&name) || RECENT_NAMES.contains(&name)
+}
+
+/// Does this call mean an aggregate that nodes of cluster version 3 lack?
+pub(crate) fn is_recent(name: &str, args: &[Type]) -> bool {
+    match (name, args) {
+        ("min" | "max", [ty]) => *ty == Type::Bytea || ty.is_row(),
+        _ => RECENT_NAMES.contains(&name),
+    }
 }
 
 /// The type of one argument, as the aggregate takes it, its kind and its result.
@@ -193,15 +216,13 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
         ("avg", Type::Interval(_) | Type::Time(_)) => {
             (Type::Interval(None), AvgInterval, Type::Interval(None))
         }
-        // There is no min or max of boolean, uuid or bytea in PostgreSQL.
-        (
-            "min" | "max",
-            Type::Bool | Type::Uuid | Type::Bytea | Type::Void | Type::Json | Type::Jsonb | Type::Record,
-        ) => return None,
-        (
-            "min" | "max",
-            Type::Composite(_) | Type::Range(_) | Type::Multirange(_) | Type::Bit(_) | Type::Varbit(_),
-        ) => return None,
+        ("any_value", _) => (t, First, base),
+        // There is no min or max of these types in PostgreSQL.
+        ("min" | "max", Type::Bool | Type::Uuid | Type::Void | Type::Json | Type::Jsonb) => return None,
+        ("min" | "max", Type::Range(_) | Type::Multirange(_) | Type::Bit(_) | Type::Varbit(_)) => {
+            return None;
+        }
+        ("min" | "max", Type::Composite(_)) => (t, if name == "min" { Min } else { Max }, Type::Record),
         ("min" | "max", Type::Packed(kind)) if !(Packed::Money..=Packed::Xid8).contains(&kind) => {
             return None;
         }
@@ -244,10 +265,11 @@ fn one_argument(name: &str, t: Type) -> Option<(Type, Kind, Type)> {
 /// `Ok(None)`: no aggregate has this name. 42883: one has, but not for these types; 42725: for literals without type
 /// that say too little.
 pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
-    let Some((name, place)) = NAMES.iter().zip(0..).find(|(n, _)| **n == name) else { return Ok(None) };
+    let mut names = NAMES.iter().chain(RECENT_NAMES).zip(0..);
+    let Some((name, place)) = names.find(|(n, _)| **n == name) else { return Ok(None) };
     let found = match args {
         _ if name.starts_with("json") => {
-            let (object, binary) = (name.contains("object"), name.starts_with("jsonb"));
+            let form = json::Form::named(name);
             let types = args
                 .iter()
                 .map(|t| {
@@ -258,13 +280,13 @@ pub fn aggregate(name: &str, args: &[Type]) -> Result<Option<AggregateSpec>> {
                     }
                 })
                 .collect();
-            (args.len() == 1 + usize::from(object)).then_some((
-                types,
-                Kind::Json { object, binary },
-                if binary { Type::Jsonb } else { Type::Json },
-            ))
+            (args.len() == form.arity()).then_some((types, Kind::Json(form), form.result()))
         }
         [] if *name == "count" => Some((Vec::new(), Kind::CountAll, Type::Int8)),
+        [Type::Unknown] if *name == "any_value" => {
+            let message = "could not determine polymorphic type because input has type unknown";
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
         [t] => {
             if *t == Type::Unknown && matches!(*name, "sum" | "avg" | "bit_and" | "bit_or" | "bit_xor") {
                 return Err(Error::new(
@@ -318,7 +340,12 @@ impl AggregateSpec {
     }
 
     /// What a shard can keep of its rows, for [`AggState::add_folded`]. Not of floats, whose sums depend on the order.
+    /// Nor of an aggregate that the shard's node may lack.
     pub fn fold(&self) -> Option<Fold> {
+        self.exact_fold().filter(|_| !is_recent(self.name, &self.arg_types))
+    }
+
+    fn exact_fold(&self) -> Option<Fold> {
         Some(match self.kind {
             Kind::Count | Kind::CountAll => Fold::Count,
             Kind::SumInt | Kind::SumBig | Kind::SumNumeric | Kind::AvgInt | Kind::AvgNumeric => Fold::Sum,
@@ -330,7 +357,7 @@ impl AggregateSpec {
 
     /// Whether the order of its rows may show in its result.
     pub fn depends_on_order(&self) -> bool {
-        self.fold().is_none()
+        self.exact_fold().is_none()
     }
 
     /// The state before the first row.
@@ -399,7 +426,7 @@ impl AggState {
             return Ok(());
         }
         let d = &args[0];
-        if d.is_null() && !matches!(self.kind, Kind::ArrayAgg(_) | Kind::Json { .. }) {
+        if d.is_null() && !matches!(self.kind, Kind::ArrayAgg(_) | Kind::Json(_)) {
             return Ok(());
         }
         self.count += 1;
@@ -459,6 +486,11 @@ impl AggState {
                     acc => *acc = Acc::Value(d.clone()),
                 }
             }
+            (Kind::First, _) => {
+                if matches!(self.acc, Acc::None) {
+                    self.acc = Acc::Value(d.clone());
+                }
+            }
             (Kind::SumVector | Kind::AvgVector(_), _) => self.add_vector(d)?,
             (Kind::CountPairs, _) => self.count -= i64::from(args[1].is_null()),
             (Kind::Pairs(_), Datum::Float8(y)) => match (&mut self.acc, &args[1]) {
@@ -516,7 +548,7 @@ impl AggState {
                 Acc::Value(all) => *all = range::of(r.ty, range::intersection(range::spans(all), &r.spans)),
                 acc => *acc = Acc::Value(d.clone()),
             },
-            (Kind::ArrayAgg(_) | Kind::Json { .. } | Kind::RangeUnion(_), _) => match &mut self.acc {
+            (Kind::ArrayAgg(_) | Kind::Json(_) | Kind::RangeUnion(_), _) => match &mut self.acc {
                 Acc::Items(items) => {
                     if items.len() * size_of::<Datum>() > COLLECTED_MAX {
                         return Err(too_long());
@@ -662,14 +694,7 @@ impl AggState {
             (Kind::ArrayAgg(t), Acc::Items(items)) => {
                 array::construct(t, items.into_iter().map(Ok), settings)?
             }
-            (Kind::Json { object, binary }, Acc::Items(items)) => {
-                let write = if object {
-                    crate::containers::json::write::object_of
-                } else {
-                    crate::containers::json::write::array_of
-                };
-                write(&items, true, binary, settings)?
-            }
+            (Kind::Json(form), Acc::Items(items)) => form.finish(items, settings)?,
             (Kind::RangeUnion(t), Acc::Items(items)) => range::construct(t, &items, settings)?,
             (Kind::AvgVector(kind), Acc::Sums(sums)) => {
                 vector::from_elements(kind, &Vec::from_iter(sums.iter().map(|sum| (sum / n as f64) as f32)))?
@@ -719,75 +744,4 @@ fn numeric_spread(n: i64, sum: &Numeric, squares: &Numeric, sample: bool, root: 
     let bottom = count.mul(&Numeric::from(if sample { n - 1 } else { n }))?;
     let variance = top.div(&bottom)?;
     Ok(Datum::Numeric(if root { variance.sqrt_to_scale(variance.scale())? } else { variance }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::Settings;
-    use crate::text::{parse_text, to_text};
-
-    fn run(name: &str, ty: Type, values: &[&str], split: usize) -> Option<String> {
-        let spec = aggregate(name, &[ty]).unwrap().unwrap();
-        let s = Settings::default();
-        let mut states = [spec.init(), spec.init()];
-        for (i, v) in values.iter().enumerate() {
-            let d = if *v == "null" { Datum::Null } else { parse_text(&spec.arg_types[0], v, &s).unwrap() };
-            states[usize::from(i >= split)].update(&[d]).unwrap();
-        }
-        let [mut a, b] = states;
-        a.merge(b).unwrap();
-        let d = a.finish(&Settings::default()).unwrap();
-        (!d.is_null()).then(|| to_text(&d, &spec.result, &s))
-    }
-
-    #[test]
-    fn results_as_postgresql_answers_however_the_rows_are_split() {
-        let ints = ["1", "2", "null", "4"];
-        let halves = ["1.5", "2.50", "null", "4"];
-        let cases: &[(&str, Type, &[&str], Option<&str>)] = &[
-            ("count", Type::Int4, &ints, Some("3")),
-            ("sum", Type::Int4, &ints, Some("7")),
-            ("avg", Type::Int4, &ints, Some("2.3333333333333333")),
-            ("sum", Type::Int8, &["9223372036854775807", "1"], Some("9223372036854775808")),
-            ("avg", Type::Numeric(None), &halves, Some("2.6666666666666667")),
-            ("sum", Type::Numeric(None), &halves, Some("8.00")),
-            ("min", Type::Text, &["b", "a", "null"], Some("a")),
-            ("max", Type::Date, &["2024-01-02", "2024-03-01"], Some("2024-03-01")),
-            ("stddev", Type::Int4, &ints, Some("1.5275252316519467")),
-            ("variance", Type::Int4, &ints, Some("2.3333333333333333")),
-            ("stddev_pop", Type::Int4, &ints, Some("1.2472191289246471")),
-            ("var_pop", Type::Float8, &["1", "2", "4"], Some("1.5555555555555554")),
-            ("avg", Type::Float8, &["1", "2"], Some("1.5")),
-            ("bool_and", Type::Bool, &["t", "f", "null"], Some("f")),
-            ("bool_or", Type::Bool, &["t", "f"], Some("t")),
-            ("bit_or", Type::Int4, &["1", "4"], Some("5")),
-            ("array_agg", Type::Int4, &["1", "null"], Some("{1,NULL}")),
-            ("sum", Type::Interval(None), &["1 day", "2 hours"], Some("1 day 02:00:00")),
-            ("avg", Type::Interval(None), &["1 day", "2 days"], Some("1 day 12:00:00")),
-            ("sum", Type::Int4, &["null"], None),
-            ("stddev", Type::Int4, &["1"], None),
-            ("count", Type::Int4, &[], Some("0")),
-        ];
-        for (name, ty, values, want) in cases {
-            for split in 0..=values.len() {
-                let got = run(name, *ty, values, split);
-                if *name == "var_pop" {
-                    let close =
-                        (got.unwrap().parse::<f64>().unwrap() - want.unwrap().parse::<f64>().unwrap()).abs();
-                    assert!(close < 1e-12);
-                } else {
-                    assert_eq!(got.as_deref(), *want, "{name}({ty}) split at {split}");
-                }
-            }
-        }
-        let spec = aggregate("string_agg", &[Type::Text, Type::Unknown]).unwrap().unwrap();
-        let mut s = spec.init();
-        for v in ["a", "b"] {
-            s.update(&[v.into(), ", ".into()]).unwrap();
-        }
-        assert_eq!(s.finish(&Settings::default()).unwrap(), "a, b".into());
-        assert!(aggregate("nosuch", &[]).unwrap().is_none());
-        assert_eq!(aggregate("sum", &[Type::Text]).unwrap_err().sqlstate, SqlState::UNDEFINED_FUNCTION);
-    }
 }

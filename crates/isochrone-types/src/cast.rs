@@ -83,6 +83,7 @@ pub fn cast_kind(from: &Type, to: &Type) -> Option<CastKind> {
         (Text | Varchar(_) | Char(_), InternalChar) => Assignment,
         (InternalChar, Int4) | (Int4, InternalChar) => Explicit,
         (Int4, Bool) | (Bool, Int4) => Explicit,
+        (Int2 | Int4 | Int8, Bytea) | (Bytea, Int2 | Int4 | Int8) => Explicit,
         (Date, Timestamp(_) | Timestamptz(_)) | (Timestamp(_), Timestamptz(_)) => Implicit,
         (Timestamp(_) | Timestamptz(_), Date | Time(_)) | (Timestamptz(_), Timestamp(_)) => Assignment,
         (Time(_), Interval(_)) => Implicit,
@@ -106,6 +107,13 @@ pub fn can_cast(from: &Type, to: &Type, context: CastContext) -> bool {
         Some(CastKind::Assignment) => context != CastContext::Implicit,
         Some(CastKind::Explicit) => context == CastContext::Explicit,
     }
+}
+
+/// Is it a cast that nodes of cluster version 3 lack? Those are between integers and `bytea`, or their
+/// arrays.
+pub fn is_recent(from: &Type, to: &Type) -> bool {
+    let [from, to] = [from, to].map(|ty| ty.element().unwrap_or(*ty));
+    from == Type::Bytea && to.is_integer() || from.is_integer() && to == Type::Bytea
 }
 
 /// Does the cast always give the same result, whatever the settings? Then it may be folded and used in an index.
@@ -195,6 +203,17 @@ fn make_int(v: i64, to: Type) -> Result<Datum> {
         Type::Int4 => Datum::Int4(narrow(v, "integer")?),
         _ => Datum::Int8(v),
     })
+}
+
+/// Reads two's complement, highest byte first. Missing bytes are leading zeros.
+fn int_from_bytes(bytes: &[u8], to: Type) -> Result<Datum> {
+    let bits = || crate::scalars::packed::number(bytes);
+    match (to, bytes.len()) {
+        (Type::Int2, ..=2) => Ok(Datum::Int2(bits() as i16)),
+        (Type::Int4, ..=4) => Ok(Datum::Int4(bits() as i32)),
+        (Type::Int8, ..=8) => Ok(Datum::Int8(bits() as i64)),
+        _ => Err(Error::out_of_range(&to.sql_name())),
+    }
 }
 
 fn to_f32(v: f64) -> Result<f32> {
@@ -332,6 +351,7 @@ pub fn cast(
         (Datum::Jsonb(s), Type::Json) => Datum::Json((**s).into()),
         (Datum::Jsonb(s), t) if t == Type::Bool || number_rank(t).is_some() => {
             match (Kind::of(s), t == Type::Bool) {
+                (Kind::Null, _) => Datum::Null,
                 (Kind::Boolean, true) => Datum::Bool(&**s == "true"),
                 (Kind::Number, false) => {
                     cast(Numeric::parse(s)?.into(), &Type::Numeric(None), to, context, settings)?
@@ -387,6 +407,10 @@ pub fn cast(
         }
         (Datum::Bpchar(s), Type::Bytea) => return parse_text(to, s, settings),
         (Datum::Bpchar(s), _) => return parse_text(to, s.trim_end_matches(' '), settings),
+        (Datum::Int2(v), Type::Bytea) => Datum::bytes(v.to_be_bytes()),
+        (Datum::Int4(v), Type::Bytea) => Datum::bytes(v.to_be_bytes()),
+        (Datum::Int8(v), Type::Bytea) => Datum::bytes(v.to_be_bytes()),
+        (Datum::Bytes(bytes), Type::Int2 | Type::Int4 | Type::Int8) => int_from_bytes(bytes, *to)?,
         (Datum::Bool(b), Type::Int4) => Datum::Int4(*b as i32),
         (Datum::Int4(v), Type::Bool) => Datum::Bool(*v != 0),
         (Datum::Int4(v), Type::InternalChar) => {
@@ -427,6 +451,10 @@ pub fn cast(
         }
         (Datum::Time(t), Type::Interval(m)) => {
             Datum::Interval(cut_interval(&Interval { months: 0, days: 0, micros: *t }, m))
+        }
+        (Datum::Interval(v), Type::Time(_)) if !v.is_finite() => {
+            let message = "cannot convert infinite interval to time";
+            return Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, message));
         }
         (Datum::Interval(v), Type::Time(p)) => Datum::Time(round_micros(v.micros.rem_euclid(DAY_MICROS), p)),
         (Datum::Array(a), t) if let Some(element) = &t.element() => {

@@ -35,6 +35,20 @@ pub struct Interval {
 }
 
 impl Interval {
+    /// `infinity`. As in PostgreSQL, each part has its highest value, so no interval has a longer span.
+    pub const INFINITY: Interval = Interval { months: i32::MAX, days: i32::MAX, micros: i64::MAX };
+    /// `-infinity`.
+    pub const NEG_INFINITY: Interval = Interval { months: i32::MIN, days: i32::MIN, micros: i64::MIN };
+
+    /// Is it neither of the infinities?
+    #[inline]
+    pub fn is_finite(&self) -> bool {
+        !matches!(
+            (self.months, self.days, self.micros),
+            (i32::MAX, i32::MAX, i64::MAX) | (i32::MIN, i32::MIN, i64::MIN)
+        )
+    }
+
     /// The length that order and equality go by: months count 30 days, days 24 hours. In microseconds.
     pub fn span(&self) -> i128 {
         let days = self.months as i128 * 30 + self.days as i128;

@@ -10,6 +10,7 @@ use rustc_hash::FxHashMap;
 use std::sync::LazyLock;
 
 mod args;
+mod array_order;
 mod arrays;
 mod bits;
 mod bytes;
@@ -34,6 +35,7 @@ mod numbers;
 mod octets;
 mod packed;
 mod passwords;
+mod random;
 mod ranges;
 mod regexp;
 mod registry;
@@ -47,8 +49,11 @@ mod text_search;
 mod to_char;
 mod trigrams;
 mod unicode;
+mod upgrade;
+mod uuids;
 mod vector;
 
+pub use array_order::array_sort;
 pub use arrays::array_subscript;
 use extensions::EXTENSIONS;
 pub use extensions::{
@@ -62,6 +67,7 @@ use registry::{P, Sig};
 pub use strings::RESERVED;
 pub(crate) use to_char::read_standard;
 pub use unicode::unescape_unicode;
+pub use upgrade::{has_recent_name, is_recent, is_recently_immutable};
 
 /// Longest string that a function makes, in bytes. More is 54000.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
@@ -128,6 +134,8 @@ impl ResolvedFunction {
 struct Tables {
     operators: FxHashMap<&'static str, Vec<Sig>>,
     functions: FxHashMap<&'static str, Vec<Sig>>,
+    /// The functions of [`upgrade::RECENT`].
+    recent: FxHashMap<&'static str, Vec<Sig>>,
 }
 
 static TABLES: LazyLock<Tables> = LazyLock::new(|| {
@@ -161,6 +169,7 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     }
     for table in [
         math::FUNCTIONS,
+        random::FUNCTIONS,
         strings::FUNCTIONS,
         bytes::FUNCTIONS,
         octets::FUNCTIONS,
@@ -187,7 +196,11 @@ static TABLES: LazyLock<Tables> = LazyLock::new(|| {
     for s in ranges::functions().into_iter().chain(jsonpath::functions()).chain(text_analysis::functions()) {
         functions.entry(s.name).or_default().push(s);
     }
-    Tables { operators, functions }
+    let mut recent: FxHashMap<&'static str, Vec<Sig>> = FxHashMap::default();
+    for s in upgrade::RECENT.iter().copied().flatten() {
+        recent.entry(s.name).or_default().push(*s);
+    }
+    Tables { operators, functions, recent }
 });
 
 /// Can `from` go where a signature has `p`? For the polymorphic ones any type of the right shape can.
@@ -405,19 +418,17 @@ pub fn resolve_operator(op: &str, left: Option<&Type>, right: &Type) -> Result<R
 /// The function that a call of this name (lower case) with arguments of these types means.
 /// 42883 when there is none, 42725 when there are several.
 pub fn resolve_function(name: &str, args: &[Type]) -> Result<ResolvedFunction> {
-    let none: &[Sig] = &[];
     // These would ignore case in PostgreSQL.
     if matches!(args, [Type::Citext, Type::Citext | Type::Unknown, ..])
         && (name.starts_with("regexp_") || matches!(name, "replace" | "split_part" | "strpos" | "translate"))
     {
         return Err(Error::unsupported(format!("{name} of citext")).with_hint("Cast the arguments to text."));
     }
-    let sigs = TABLES.functions.get(name).map_or(none, |v| v);
     let describe = || {
         let types: Vec<String> = args.iter().map(|t| t.base_sql_name()).collect();
         format!("{name}({})", types.join(", "))
     };
-    match choose(sigs, args) {
+    match upgrade::choose_function(name, args) {
         Choice::One(f) => Ok(f),
         Choice::None => Err(Error::new(
             SqlState::UNDEFINED_FUNCTION,
@@ -444,7 +455,7 @@ pub struct Signature {
     pub args: Vec<Type>,
 }
 
-/// All, sorted. Of the extensions, only citext and hstore are included.
+/// All but the recent ones ([`is_recent`]), sorted. Of the extensions, only citext and hstore are included.
 pub fn signatures() -> Vec<Signature> {
     let place = |p: &P| match p {
         P::T(t) => *t,
@@ -466,5 +477,5 @@ pub fn signatures() -> Vec<Signature> {
 
 /// Is there any (scalar) function of this name?
 pub fn function_exists(name: &str) -> bool {
-    TABLES.functions.contains_key(name)
+    TABLES.functions.contains_key(name) || TABLES.recent.contains_key(name)
 }

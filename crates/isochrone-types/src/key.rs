@@ -258,13 +258,10 @@ fn decode(ty: &Type, input: &mut &[u8]) -> Result<Datum> {
             let span = (u128::from_be_bytes(take(input)?) ^ (1 << 127)) as i128;
             let days = span / DAY_MICROS as i128;
             let months = (days / 30).clamp(i32::MIN as i128, i32::MAX as i128);
-            let rest =
-                i32::try_from(days - months * 30).map_err(|_| DecodeError::Invalid("interval in a key"))?;
-            Datum::Interval(Interval {
-                months: months as i32,
-                days: rest,
-                micros: (span % DAY_MICROS as i128) as i64,
-            })
+            let rest = (days - months * 30).clamp(i32::MIN as i128, i32::MAX as i128);
+            let micros = i64::try_from(span - (months * 30 + rest) * DAY_MICROS as i128)
+                .map_err(|_| DecodeError::Invalid("interval in a key"))?;
+            Datum::Interval(Interval { months: months as i32, days: rest as i32, micros })
         }
         Type::Uuid => Datum::Uuid(take(input)?),
         Type::Oid | reg_types!() => Datum::Oid(u32::from_be_bytes(take(input)?)),

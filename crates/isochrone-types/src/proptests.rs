@@ -116,7 +116,13 @@ pub(crate) fn value(t: Type) -> BoxedStrategy<Datum> {
             (-40i32..40, -70i32..70, -DAY_MICROS * 3..DAY_MICROS * 3),
             (-1_000_000i32..1_000_000, any::<i32>(), i64::MIN / 2..i64::MAX / 2),
         ]
-        .prop_map(|(months, days, micros)| Datum::Interval(Interval { months, days, micros }))
+        .prop_map(|(months, days, micros)| {
+            Datum::Interval(match micros % 16 {
+                1 => Interval::INFINITY,
+                2 => Interval::NEG_INFINITY,
+                _ => Interval { months, days, micros },
+            })
+        })
         .boxed(),
         Type::Uuid => any::<[u8; 16]>().prop_map(Datum::Uuid).boxed(),
         Type::Oid | reg_types!() => {

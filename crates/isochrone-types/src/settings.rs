@@ -186,6 +186,8 @@ pub struct Settings {
     pub catalog: crate::catalog::CurrentCatalog,
     /// After `setseed`, the state of `random()`. Keys and UUIDs never come from it.
     pub seed: Arc<crate::random::Seeded>,
+    /// Keeps the values of `uuidv7()` ascending. The sessions of a node share it.
+    pub uuid_clock: Arc<crate::random::UuidClock>,
     /// The keys behind the values of `ctid` that the session has shown.
     pub tids: Arc<crate::scalars::packed::tid::Handles>,
 }
@@ -250,6 +252,7 @@ impl Default for Settings {
             memory: Budget::unlimited(),
             catalog: Default::default(),
             seed: Arc::default(),
+            uuid_clock: Arc::default(),
             tids: Arc::default(),
         }
     }

@@ -152,16 +152,15 @@ fn parse_int(text: &str, name: &str, min: i64, max: i64) -> Result<i64> {
         Some(b'+') => (false, &t[1..]),
         _ => (false, t),
     };
-    if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(Error::invalid_input(name, text));
-    }
-    let mut v = 0i128;
-    for d in digits.bytes() {
-        v = v * 10 + (d - b'0') as i128;
-        if v > 1 << 64 {
-            break;
-        }
-    }
+    // Anything above 64 bits is out of range.
+    let append = |v: i128, radix: u32, digit: u8| (v * i128::from(radix) + i128::from(digit)).min(1 << 64);
+    let v = if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
+        digits.bytes().fold(0, |v, b| append(v, 10, b - b'0'))
+    } else {
+        let (radix, digits) =
+            crate::scalars::digits::integer(digits).ok_or_else(|| Error::invalid_input(name, text))?;
+        digits.fold(0, |v, digit| append(v, radix, digit))
+    };
     let v = if negative { -v } else { v };
     if v < min as i128 || v > max as i128 {
         return Err(Error::new(
@@ -173,12 +172,15 @@ fn parse_int(text: &str, name: &str, min: i64, max: i64) -> Result<i64> {
 }
 
 fn parse_oid(text: &str, name: &str) -> Result<u32> {
-    // Like strtoul: negative numbers wrap.
+    // Like strtoul: negative numbers wrap, and there is no underscore and no prefix but `0x`.
+    if text.contains(['_', 'o', 'O']) || text.contains(['b', 'B']) && !text.contains(['x', 'X']) {
+        return Err(Error::invalid_input(name, text));
+    }
     let v = parse_int(text, name, i32::MIN as i64, u32::MAX as i64)?;
     Ok(v as u32)
 }
 
-fn parse_bool(text: &str) -> Result<bool> {
+pub(crate) fn parse_bool(text: &str) -> Result<bool> {
     let t = text.trim_matches(is_space).to_ascii_lowercase();
     let prefix_of = |w: &str, least: usize| t.len() >= least && w.starts_with(t.as_str());
     if prefix_of("true", 1) || prefix_of("yes", 1) || t == "on" || t == "1" {

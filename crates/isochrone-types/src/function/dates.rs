@@ -32,16 +32,12 @@ fn date_minus_date(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
 }
 
 fn ts_minus_ts(x: i64, y: i64) -> Result<Datum> {
-    if is_infinite(x) || is_infinite(y) {
-        return Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "cannot subtract infinite timestamps"));
-    }
-    let micros = x.checked_sub(y).ok_or_else(datetime::interval_out_of_range)?;
-    Ok(Datum::Interval(ival::justify_hours(&Interval { months: 0, days: 0, micros })?))
+    ival::between(x, y).map(Datum::Interval)
 }
 
-/// Takes an interval off what `plus` adds one to. An infinite moment stays.
+/// Takes an interval off what `plus` adds one to. No finite one moves an infinite moment.
 fn minus(ts: i64, v: &Interval, plus: impl Fn(i64, &Interval) -> Result<Datum>) -> Result<Datum> {
-    plus(ts, &if is_infinite(ts) { Interval::default() } else { ival::neg(v)? })
+    plus(ts, &if is_infinite(ts) && v.is_finite() { Interval::default() } else { ival::neg(v)? })
 }
 
 /// A moment in a zone that lies an interval east of Greenwich; `sign` is that of the way there.
@@ -66,8 +62,39 @@ fn tz_plus(ts: i64, v: &Interval, c: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::Timestamptz(ival::add_to_timestamptz(ts, v, &c.settings.time_zone)?))
 }
 
-fn time_plus(t: i64, micros: i64) -> Datum {
-    Datum::Time((t as i128 + micros as i128).rem_euclid(DAY_MICROS as i128) as i64)
+/// A time of day, moved by an interval in the direction of `sign`.
+fn on_clock(t: i64, v: &Interval, sign: i64) -> Result<i64> {
+    match sign {
+        _ if v.is_finite() => Ok((t + v.micros % DAY_MICROS * sign).rem_euclid(DAY_MICROS)),
+        1 => Err(field_overflow("cannot add infinite interval to time".to_owned())),
+        _ => Err(field_overflow("cannot subtract infinite interval from time".to_owned())),
+    }
+}
+
+fn time_plus(t: &Datum, v: &Datum, sign: i64) -> Result<Datum> {
+    on_clock(time(t)?, &interval(v)?, sign).map(Datum::Time)
+}
+
+/// `date_add` and `date_subtract`. Days and months are those of the given zone, or else of the session's.
+fn date_add<const SUBTRACTS: bool>(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let named = a.get(2).map(|name| TimeZone::for_arithmetic(short_text(name)?)).transpose()?;
+    let zone = named.as_ref().unwrap_or(&c.settings.time_zone);
+    let plus = |ts, v: &Interval| ival::add_to_timestamptz(ts, v, zone).map(Datum::Timestamptz);
+    let (ts, v) = (timestamptz(&a[0])?, interval(&a[1])?);
+    if SUBTRACTS { minus(ts, &v, plus) } else { plus(ts, &v) }
+}
+
+/// `AT LOCAL`.
+fn at_local(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let zone = &c.settings.time_zone;
+    match &a[0] {
+        Datum::Timestamp(t) => datetime::from_local(zone, *t).map(Datum::Timestamptz),
+        Datum::Timestamptz(t) if is_infinite(*t) => Ok(Datum::Timestamp(*t)),
+        Datum::Timestamptz(t) => datetime::check_timestamp(datetime::to_local(zone, *t)?)
+            .map(Datum::Timestamp)
+            .ok_or_else(datetime::timestamp_out_of_range),
+        time => timetz_at(time, zone, c),
+    }
 }
 
 fn timetz(d: &Datum) -> Result<(i64, i32)> {
@@ -80,16 +107,20 @@ fn timetz(d: &Datum) -> Result<(i64, i32)> {
 
 fn timetz_plus(d: &Datum, v: &Datum, sign: i64) -> Result<Datum> {
     let (t, east) = timetz(d)?;
-    Ok(Datum::Timetz((t + interval(v)?.micros % DAY_MICROS * sign).rem_euclid(DAY_MICROS), east))
+    Ok(Datum::Timetz(on_clock(t, &interval(v)?, sign)?, east))
 }
 
 fn timetz_in_zone(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    let ((t, east), now) = (timetz(&a[1])?, c.settings.transaction_time);
-    let there = match &a[0] {
+    let zone = match &a[0] {
         Datum::Interval(v) => TimeZone::of_interval(v)?,
-        name => TimeZone::at(short_text(name)?, now, false)?,
-    }
-    .offset_at(now);
+        name => TimeZone::at(short_text(name)?, c.settings.transaction_time, false)?,
+    };
+    timetz_at(&a[1], &zone, c)
+}
+
+/// The same time on the clocks of a zone, as they are set today.
+fn timetz_at(time: &Datum, zone: &TimeZone, c: &Ctx<'_>) -> Result<Datum> {
+    let ((t, east), there) = (timetz(time)?, zone.offset_at(c.settings.transaction_time));
     Ok(Datum::Timetz((t + i64::from(there - east) * SECOND_MICROS).rem_euclid(DAY_MICROS), there))
 }
 
@@ -127,7 +158,7 @@ fn field_of(a: &[Datum], c: &Ctx<'_>) -> Result<Option<Numeric>> {
         Datum::Date(d) => fields::extract_date(field, *d),
         Datum::Time(t) => fields::extract_time(field, *t).map(Some),
         Datum::Timetz(t, east) => fields::extract_timetz(field, *t, i64::from(*east)).map(Some),
-        d => fields::extract_interval(field, &interval(d)?).map(Some),
+        d => fields::extract_interval(field, &interval(d)?),
     }
 }
 
@@ -191,7 +222,9 @@ fn make_interval(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     let micros = i128::from(two(4, 60)? * 60) * 1_000_000;
     let micros = micros.saturating_add((seconds * 1e6).round_ties_even() as i128);
     match (two(0, 12)?.try_into(), two(2, 7)?.try_into(), micros.try_into()) {
-        (Ok(months), Ok(days), Ok(micros)) if seconds.is_finite() => {
+        (Ok(months), Ok(days), Ok(micros))
+            if seconds.is_finite() && (Interval { months, days, micros }).is_finite() =>
+        {
             Ok(Datum::Interval(Interval { months, days, micros }))
         }
         _ => Err(datetime::interval_out_of_range()),
@@ -239,6 +272,9 @@ fn date_bin(a: &[Datum], ts: i64, origin: i64) -> Result<i64> {
     if is_infinite(origin) {
         return Err(field_overflow("origin out of range".to_owned()));
     }
+    if !v.is_finite() {
+        return Err(field_overflow("timestamps cannot be binned into infinite intervals".to_owned()));
+    }
     if v.months != 0 {
         return Err(Error::unsupported("binning timestamps into intervals containing months or years"));
     }
@@ -282,7 +318,7 @@ fn overlaps(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
         let other = match (&a[at], &a[at + 1]) {
             (Datum::Timestamp(t), Datum::Interval(v)) => ts_plus(*t, v)?,
             (Datum::Timestamptz(t), Datum::Interval(v)) => tz_plus(*t, v, c)?,
-            (Datum::Time(t), Datum::Interval(v)) => time_plus(*t, v.micros),
+            (Datum::Time(t), Datum::Interval(v)) => Datum::Time(on_clock(*t, v, 1)?),
             (_, Datum::Interval(_)) => Datum::Null,
             (_, end) => end.clone(),
         };
@@ -343,11 +379,9 @@ pub(super) const OPERATORS: &[Sig] = &[
     })
     .stable(),
     sig("-", &[TZ, TZ], INTERVAL, |a, _| ts_minus_ts(timestamptz(&a[0])?, timestamptz(&a[1])?)),
-    sig("+", &[TIME, INTERVAL], TIME, |a, _| Ok(time_plus(time(&a[0])?, interval(&a[1])?.micros))),
-    sig("+", &[INTERVAL, TIME], TIME, |a, _| Ok(time_plus(time(&a[1])?, interval(&a[0])?.micros))),
-    sig("-", &[TIME, INTERVAL], TIME, |a, _| {
-        Ok(time_plus(time(&a[0])?, -(interval(&a[1])?.micros % DAY_MICROS)))
-    }),
+    sig("+", &[TIME, INTERVAL], TIME, |a, _| time_plus(&a[0], &a[1], 1)),
+    sig("+", &[INTERVAL, TIME], TIME, |a, _| time_plus(&a[1], &a[0], 1)),
+    sig("-", &[TIME, INTERVAL], TIME, |a, _| time_plus(&a[0], &a[1], -1)),
     sig("-", &[TIME, TIME], INTERVAL, |a, _| {
         Ok(Datum::Interval(Interval { months: 0, days: 0, micros: time(&a[0])? - time(&a[1])? }))
     }),
@@ -466,7 +500,7 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     }),
     sig("isfinite", &[TS], BOOL, |a, _| Ok(Datum::Bool(!is_infinite(timestamp(&a[0])?)))),
     sig("isfinite", &[TZ], BOOL, |a, _| Ok(Datum::Bool(!is_infinite(timestamptz(&a[0])?)))),
-    sig("isfinite", &[INTERVAL], BOOL, |_, _| Ok(Datum::Bool(true))),
+    sig("isfinite", &[INTERVAL], BOOL, |a, _| Ok(interval(&a[0])?.is_finite().into())),
     sig("justify_hours", &[INTERVAL], INTERVAL, |a, _| {
         Ok(Datum::Interval(ival::justify_hours(&interval(&a[0])?)?))
     }),
@@ -508,4 +542,14 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("timezone", &[INTERVAL, TZ], TS, |a, _| {
         Ok(Datum::Timestamp(moved(&interval(&a[0])?, timestamptz(&a[1])?, 1)?))
     }),
+];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("date_add", &[TZ, INTERVAL], TZ, date_add::<false>).stable(),
+    sig("date_add", &[TZ, INTERVAL, TEXT], TZ, date_add::<false>),
+    sig("date_subtract", &[TZ, INTERVAL], TZ, date_add::<true>).stable(),
+    sig("date_subtract", &[TZ, INTERVAL, TEXT], TZ, date_add::<true>),
+    sig("timezone", &[TS], TZ, at_local).stable(),
+    sig("timezone", &[TZ], TS, at_local).stable(),
+    sig("timezone", &[TIMETZ], TIMETZ, at_local).stable(),
 ];

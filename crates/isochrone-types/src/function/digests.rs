@@ -6,6 +6,7 @@ use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
 use super::args::*;
 use super::registry::*;
+use super::uuids::EPOCH_TICKS;
 use crate::work::STEP_BYTES;
 use crate::{Datum, Error, EvalContext, Result};
 
@@ -49,6 +50,18 @@ fn md5_hex(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::text(String::from_utf8_lossy(&out)))
 }
 
+/// A checksum, by a function that continues one over more bytes.
+fn checksum(of: &Datum, append: fn(u32, &[u8]) -> u32, c: &Ctx<'_>) -> Result<Datum> {
+    let step = |sum, piece| c.settings.interrupt.check().map(|()| append(sum, piece));
+    bytes(of)?.chunks(STEP_BYTES).try_fold(0, step).map(|sum| Datum::Int8(sum.into()))
+}
+
+fn crc32_append(sum: u32, more: &[u8]) -> u32 {
+    let mut state = crc32fast::Hasher::new_with_initial(sum);
+    state.update(more);
+    state.finalize()
+}
+
 /// The digest and the HMAC of the algorithm of this name.
 fn algorithm(name: &Datum) -> Result<(Hash, Sign)> {
     Ok(match &*short_text(name)?.to_ascii_lowercase().replace("sha-", "sha") {
@@ -71,13 +84,13 @@ fn hmac(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 }
 
 /// The first 16 bytes, with the version and the variant of RFC 4122.
-fn uuid(bytes: &[u8], version: u8) -> Datum {
+pub(super) fn uuid(bytes: &[u8], version: u8) -> Datum {
     let mut u: [u8; 16] = std::array::from_fn(|i| bytes[i]);
     (u[6], u[8]) = (u[6] & 0x0f | version << 4, u[8] & 0x3f | 0x80);
     Datum::Uuid(u)
 }
 
-fn random_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+pub(super) fn random_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     Ok(uuid([(c.random)(), (c.random)()].map(u64::to_be_bytes).as_flattened(), 4))
 }
 
@@ -95,8 +108,6 @@ fn random_bytes(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 /// The node is a random multicast address.
 fn time_uuid(_: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
-    /// Ticks of 100 ns from 1582-10-15 to 2000-01-01.
-    const EPOCH_TICKS: i64 = 131_659_776_000_000_000;
     let t = (c.clock)().wrapping_mul(10).wrapping_add(EPOCH_TICKS).to_be_bytes();
     Ok(uuid(&[&t[4..], &t[2..4], &t[..2], &((c.random)() | 3 << 40).to_be_bytes()].concat(), 1))
 }
@@ -117,6 +128,11 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("sha256", &[BYTEA], BYTEA, plain::<Sha256>),
     sig("sha384", &[BYTEA], BYTEA, plain::<Sha384>),
     sig("sha512", &[BYTEA], BYTEA, plain::<Sha512>),
+];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("crc32", &[BYTEA], I8, |a, c| checksum(&a[0], crc32_append, c)),
+    sig("crc32c", &[BYTEA], I8, |a, c| checksum(&a[0], crc32c::crc32c_append, c)),
 ];
 
 pub(super) const OF_PGCRYPTO: &[Sig] = &[

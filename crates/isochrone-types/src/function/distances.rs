@@ -6,8 +6,6 @@ use super::resolve_operator;
 use crate::{Datum, EvalContext, Interval, Result, Type, compare};
 
 const OID: P = P::T(Type::Oid);
-/// The distance from an infinite timestamp.
-const FARTHEST: Interval = Interval { months: i32::MAX, days: i32::MAX, micros: i64::MAX };
 
 fn distance(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
     let is_infinite = |d: &Datum| {
@@ -16,7 +14,7 @@ fn distance(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
     if let [Datum::Oid(x), Datum::Oid(y)] = a {
         return Ok(Datum::Oid(x.abs_diff(*y)));
     } else if a.iter().any(is_infinite) {
-        return Ok(Datum::Interval(FARTHEST));
+        return Ok(Datum::Interval(Interval::INFINITY));
     }
     let (ty, larger) = (a[0].natural_type(), usize::from(compare(&a[0], &a[1]).is_lt()));
     resolve_operator("-", Some(&ty), &ty)?.call(&[a[larger].clone(), a[1 - larger].clone()], c)

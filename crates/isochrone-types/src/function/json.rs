@@ -304,3 +304,8 @@ pub(super) const FUNCTIONS: &[&[Sig]] = &[
         sig("jsonb_exists_all", &[JSONB, TEXTS], BOOL, exists::<true>),
     ],
 ];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("json_strip_nulls", &[JSON, BOOL], JSON, change::strip_nulls),
+    sig("jsonb_strip_nulls", &[JSONB, BOOL], JSONB, change::strip_nulls),
+];

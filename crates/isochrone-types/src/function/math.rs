@@ -1,4 +1,4 @@
-//! Mathematical functions, and random values.
+//! Mathematical functions.
 
 use std::f64::consts::FRAC_PI_4;
 
@@ -388,7 +388,6 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("atan2d", &[F8, F8], F8, |a, _| {
         Ok(Datum::Float8(float8(&a[0])?.atan2(float8(&a[1])?) / FRAC_PI_4 * 45.0))
     }),
-    sig("random", &[], F8, random).volatile(),
     sig("setseed", &[F8], P::T(crate::Type::Void), set_seed).volatile(),
 ];
 
@@ -403,7 +402,14 @@ fn set_seed(a: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
     Ok(Datum::text(""))
 }
 
-fn random(_: &[Datum], c: &crate::EvalContext<'_>) -> Result<Datum> {
-    let unseeded = || ((c.random)() >> 11) as f64 / (1u64 << 53) as f64;
-    Ok(Datum::Float8(c.settings.seed.draw().unwrap_or_else(unseeded)))
+pub(super) const RECENT: &[Sig] = &[
+    sig("erf", &[F8], F8, float_fn!(|x| libm::erf(x))),
+    sig("erfc", &[F8], F8, float_fn!(|x| libm::erfc(x))),
+    sig("gamma", &[F8], F8, float_fn!(|x| gamma(x)?)),
+    sig("lgamma", &[F8], F8, float_fn!(|x| checked(libm::lgamma(x), x.is_finite(), true)?)),
+];
+
+fn gamma(x: f64) -> Result<f64> {
+    let is_pole = x <= 0.0 && x == x.floor();
+    checked(if is_pole { f64::INFINITY } else { libm::tgamma(x) }, x != f64::INFINITY, false)
 }

@@ -94,3 +94,7 @@ pub(super) const FUNCTIONS: &[Sig] = &[
         changed(&a[0], index(a, 1)?, |_| new)
     }),
 ];
+
+pub(super) const RECENT: &[Sig] = &[sig("reverse", &[BYTEA], BYTEA, |a, _| {
+    Ok(Datum::Bytes(bytes(&a[0])?.iter().rev().copied().collect()))
+})];

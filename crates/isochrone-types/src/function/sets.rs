@@ -3,10 +3,11 @@
 //! A table of [`SetSig`] that stands in [`TABLES`] offers its functions to FROM and to select lists. Calls are resolved
 //! as those of scalar functions are. A NULL argument of a strict one gives no rows.
 
-use super::args::array;
+use super::args::{array, interval, short_text, timestamptz};
 use super::registry::{BOOL, I4, I8, INTERVAL, NUM, P, Sig, TEXT, TEXTS, TS, TZ, sig};
 use super::{Choice, choose, finish, fits, resolve_function, resolve_operator};
-use crate::{Datum, Error, EvalContext, Interval, Result, SqlState, Type};
+use crate::scalars::datetime::interval::add_to_timestamptz;
+use crate::{Datum, Error, EvalContext, Interval, Result, SqlState, TimeZone, Type};
 
 /// The rows of one call. Each invocation appends the values of the next row, or answers false at the end, after which it
 /// is not invoked again.
@@ -96,7 +97,16 @@ const TABLES: &[&[SetSig]] = &[
     super::text_analysis::SETS,
     super::text_search::SETS,
     FUNCTIONS,
+    RECENT,
 ];
+
+/// Those that nodes of cluster version 3 lack. Each differs from all others in its name or its arity.
+const RECENT: &[SetSig] = &[SetSig("generate_series", &[TZ, TZ, INTERVAL, TEXT], &[("", TZ)], |a, _| {
+    let zone = TimeZone::for_arithmetic(short_text(&a[3])?)?;
+    series(a, finite_step(&a[2])?, Datum::Interval(Interval::default()), move |[at, step], _| {
+        add_to_timestamptz(timestamptz(at)?, &interval(step)?, &zone).map(Datum::Timestamptz)
+    })
+})];
 
 const FUNCTIONS: &[SetSig] = &[
     SetSig("pg_options_to_table", &[TEXTS], &[("option_name", TEXT), ("option_value", TEXT)], options),
@@ -159,6 +169,11 @@ fn named(name: &str) -> impl Iterator<Item = &'static SetSig> {
 pub fn is_set_function(name: &str) -> bool {
     // The session has its rows.
     name == "pg_listening_channels" || named(name).next().is_some()
+}
+
+/// Does this call mean a set-returning function that nodes of cluster version 3 lack?
+pub(super) fn is_recent(name: &str, args: &[Type]) -> bool {
+    RECENT.iter().any(|s| s.0 == name && s.resolve(args).is_some())
 }
 
 /// The set-returning function that a call means; of several that fit equally well, the first. 42883 when there is none.
@@ -256,23 +271,36 @@ fn numeric_series(a: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
         }
     }
     let step = a.get(2).cloned().unwrap_or(Datum::Numeric(1i64.into()));
-    series(a, step, Datum::Numeric(0i64.into()), [Type::Numeric(None); 2])
+    let add = resolve_operator("+", Some(&Type::Numeric(None)), &Type::Numeric(None))?;
+    series(a, step, Datum::Numeric(0i64.into()), move |two, c| add.call(two, c))
 }
 
 fn time_series(a: &[Datum], ty: Type) -> Result<SetRows> {
-    series(a, a[2].clone(), Datum::Interval(Interval::default()), [ty, Type::Interval(None)])
+    let add = resolve_operator("+", Some(&ty), &Type::Interval(None))?;
+    series(a, finite_step(&a[2])?, Datum::Interval(Interval::default()), move |two, c| add.call(two, c))
 }
 
-fn series(a: &[Datum], step: Datum, zero: Datum, [ty, step_ty]: [Type; 2]) -> Result<SetRows> {
+fn finite_step(step: &Datum) -> Result<Datum> {
+    match interval(step)?.is_finite() {
+        true => Ok(step.clone()),
+        false => Err(Error::invalid_parameter("step size cannot be infinite")),
+    }
+}
+
+fn series(
+    a: &[Datum],
+    step: Datum,
+    zero: Datum,
+    add: impl Fn(&[Datum; 2], &EvalContext<'_>) -> Result<Datum> + Send + Sync + 'static,
+) -> Result<SetRows> {
     if step == zero {
         return Err(zero_step());
     }
-    let add = resolve_operator("+", Some(&ty), &step_ty)?;
     let (mut next, last, up) = (a[0].clone(), a[1].clone(), step > zero);
     Ok(Box::new(move |out, c| {
         let within = if up { next <= last } else { next >= last };
         if within {
-            let following = add.call(&[next.clone(), step.clone()], c)?;
+            let following = add(&[next.clone(), step.clone()], c)?;
             out.push(std::mem::replace(&mut next, following));
         }
         Ok(within)

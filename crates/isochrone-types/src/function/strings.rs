@@ -629,3 +629,12 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     })
     .stable(),
 ];
+
+pub(super) const RECENT: &[Sig] = &[
+    // The C library has no case folding, so under its locales PostgreSQL gives the lower case.
+    sig("casefold", &[TEXT], TEXT, |a, c| lower_case(&a[0], c)),
+    sig("to_bin", &[I4], TEXT, |a, _| Ok(format!("{:b}", int4(&a[0])?).into())),
+    sig("to_bin", &[I8], TEXT, |a, _| Ok(format!("{:b}", int8(&a[0])?).into())),
+    sig("to_oct", &[I4], TEXT, |a, _| Ok(format!("{:o}", int4(&a[0])?).into())),
+    sig("to_oct", &[I8], TEXT, |a, _| Ok(format!("{:o}", int8(&a[0])?).into())),
+];

@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn every_function_resolves_with_its_own_types() {
-    for table in [&TABLES.operators, &TABLES.functions] {
+    for table in [&TABLES.operators, &TABLES.functions, &TABLES.recent] {
         for sigs in table.values() {
             for s in sigs {
                 let args: Vec<Type> = s.args.iter().map(|p| some_type(*p)).collect();
@@ -34,7 +34,7 @@ fn no_function_panics_and_every_result_is_of_its_type() {
         time_zone: crate::TimeZone::parse("America/New_York").unwrap(),
         ..crate::Settings::default()
     };
-    let mut names: Vec<_> = TABLES.operators.iter().chain(&TABLES.functions).collect();
+    let mut names: Vec<_> = TABLES.operators.iter().chain(&TABLES.functions).chain(&TABLES.recent).collect();
     names.sort_by_key(|n| n.0);
     for sig in names.into_iter().flat_map(|n| n.1) {
         for _ in 0..100 {
@@ -125,7 +125,10 @@ fn long_calls_look_at_the_interrupt_again_and_again() {
     let many = Datum::array(Type::Int4, (0..1_000).map(Datum::Int4).collect());
     let number = Datum::Numeric(format!("2.{}", "3".repeat(900)).parse().unwrap());
     for (names, args) in [
-        ("upper lower initcap reverse md5 quote_ident quote_literal format concat", vec![long.clone()]),
+        (
+            "upper lower initcap reverse md5 quote_ident quote_literal format concat unicode_assigned",
+            vec![long.clone()],
+        ),
         ("strpos string_to_array like_escape ~ ~~* regexp_count", vec![long.clone(), b.clone()]),
         ("ltrim rtrim regexp_count regexp_split_to_array", vec![long.clone(), a.clone()]),
         ("replace translate regexp_replace", vec![long.clone(), a.clone(), b.clone()]),
@@ -135,6 +138,8 @@ fn long_calls_look_at_the_interrupt_again_and_again() {
         ("repeat lpad rpad", vec![a.clone(), (1 << 20).into()]),
         ("|| @> &&", vec![many.clone(), many.clone()]),
         ("array_append array_remove array_position", vec![many.clone(), (-1).into()]),
+        ("array_sort array_reverse array_shuffle", vec![many.clone()]),
+        ("crc32 crc32c", vec![Datum::bytes(vec![0; 1 << 20])]),
         ("array_to_string", vec![many, a]),
         ("exp ln log", vec![number.clone()]),
         ("power log", vec![number.clone(), number]),
@@ -201,4 +206,56 @@ fn values_nest_only_so_deep() {
         )
     };
     too_deep((0..100).try_fold(Datum::Null, wrap));
+}
+
+#[test]
+fn uuids_of_version_7_ascend_whatever_the_clock_does() {
+    let first = crate::Settings::default();
+    let mut sessions =
+        [first.clone(), crate::Settings { uuid_clock: first.uuid_clock, ..Default::default() }];
+    let mut last = Datum::Uuid([0; 16]);
+    for n in 0..10_000 {
+        let session = &mut sessions[n % 2];
+        session.transaction_time = [5_000_000, 5_000_001, 9_000_000, 1][n / 2_500];
+        let next = call("uuidv7", &[], session).unwrap();
+        assert!(next > last, "{n}");
+        last = next;
+    }
+    let part = |name, of: &Datum| call(name, std::slice::from_ref(of), &sessions[0]).unwrap();
+    assert_eq!(part("uuid_extract_version", &last), Datum::Int2(7));
+    assert_eq!(part("uuid_extract_timestamp", &last), Datum::Timestamptz(9_001_000));
+    let back = Datum::Interval(crate::Interval { months: 0, days: 0, micros: -2_000_000 });
+    assert_eq!(part("uuid_extract_timestamp", &part("uuidv7", &back)), Datum::Timestamptz(7_001_000));
+}
+
+#[test]
+fn long_arrays_are_sorted_and_shuffled_without_loss() {
+    let settings = crate::Settings::default();
+    settings.set_seed(0.5);
+    let (session, random) = (crate::SessionInfo::default(), || settings.seed.bits().unwrap());
+    let c = EvalContext {
+        settings: &settings,
+        session: &session,
+        statement_time: 0,
+        clock: &|| 0,
+        random: &random,
+    };
+    let run = |name, of: &Datum| {
+        resolve_function(name, &[of.natural_type()]).unwrap().call(std::slice::from_ref(of), &c).unwrap()
+    };
+    let sorted = Datum::array(Type::Int4, (0..3_001).map(|n| Datum::Int4(n / 3)).collect());
+    let shuffled = run("array_shuffle", &sorted);
+    assert_ne!(shuffled, sorted);
+    assert_eq!(run("array_sort", &shuffled), sorted);
+}
+
+#[test]
+fn an_array_is_sorted_by_its_collation() {
+    use crate::strings::collation::{Collator, Order};
+    let texts = |all: [Option<&str>; 4]| Datum::array(Type::Text, all.map(Datum::from).into());
+    let order = Order::Text(Collator::new("de", true).unwrap());
+    let given = [texts([Some("B"), None, Some("ä"), Some("c")])];
+    let sorted =
+        EvalContext::with_settings(&crate::Settings::default(), |c| array_sort(&given, Some(&order), c));
+    assert_eq!(sorted.unwrap(), texts([Some("ä"), Some("B"), Some("c"), None]));
 }

@@ -101,6 +101,7 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("to_char", &[TS, TEXT], TEXT, stamp_to_char).stable(),
     sig("to_char", &[INTERVAL, TEXT], TEXT, |a, _| match short_text(&a[1])? {
         "" => Ok(Datum::Null),
+        _ if !interval(&a[0])?.is_finite() => Ok(Datum::Null),
         template => stamp::format_interval(&interval(&a[0])?, template).map(Datum::from),
     })
     .stable(),

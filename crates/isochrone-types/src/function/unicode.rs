@@ -1,5 +1,7 @@
 //! Text as Unicode: escapes, normal forms and identifiers.
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::GeneralCategory;
 use unicode_normalization::UnicodeNormalization;
 
 use super::args::*;
@@ -67,6 +69,23 @@ fn normalize(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     c.settings.interrupt.check().and(normal)
 }
 
+/// The version of the normal forms and of ICU4X's data.
+fn version(_: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
+    let (major, minor, _) = unicode_normalization::UNICODE_VERSION;
+    Ok(format!("{major}.{minor}").into())
+}
+
+fn is_assigned(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let categories = CodePointMapData::<GeneralCategory>::new();
+    for piece in crate::work::pieces(text(&a[0])?) {
+        c.settings.interrupt.check()?;
+        if piece.chars().any(|c| categories.get(c) == GeneralCategory::Unassigned) {
+            return Ok(false.into());
+        }
+    }
+    Ok(true.into())
+}
+
 fn parse_ident(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     let whole = short_text(&a[0])?;
     let bad = || Error::invalid_parameter(format!("string is not a valid identifier: \"{whole}\""));
@@ -105,4 +124,10 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("is_normalized", &[TEXT, TEXT], BOOL, |a, c| Ok((normalize(a, c)? == a[0]).into())),
     sig("parse_ident", &[TEXT], TEXTS, parse_ident),
     sig("parse_ident", &[TEXT, BOOL], TEXTS, parse_ident),
+];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("icu_unicode_version", &[], TEXT, version),
+    sig("unicode_assigned", &[TEXT], BOOL, is_assigned),
+    sig("unicode_version", &[], TEXT, version),
 ];

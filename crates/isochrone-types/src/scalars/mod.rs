@@ -2,6 +2,7 @@
 
 pub mod bits;
 pub mod datetime;
+pub(crate) mod digits;
 pub mod inet;
 pub(crate) mod internal_char;
 pub mod numeric;

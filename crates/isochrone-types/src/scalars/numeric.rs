@@ -21,6 +21,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 mod math;
+mod parse;
+mod random;
 #[cfg(test)]
 mod tests;
 
@@ -588,66 +590,6 @@ impl Numeric {
         Numeric::parse(&format!("{m}e{e}")).expect("a finite double in exponential form is a numeric")
     }
 
-    /// Reads PostgreSQL's text form. 22P02, or 22003 for too many digits.
-    pub fn parse(text: &str) -> Result<Numeric> {
-        let invalid = || Error::invalid_input("numeric", text);
-        let t = text.trim_matches(|c: char| c.is_ascii_whitespace() || c == '\x0b');
-        let (negative, rest) = match t.as_bytes().first() {
-            Some(b'-') => (true, &t[1..]),
-            Some(b'+') => (false, &t[1..]),
-            _ => (false, t),
-        };
-        if rest.eq_ignore_ascii_case("nan") && rest.len() == t.len() {
-            return Ok(Numeric::NAN);
-        }
-        if rest.eq_ignore_ascii_case("infinity") || rest.eq_ignore_ascii_case("inf") {
-            return Ok(if negative { Numeric::NEG_INFINITY } else { Numeric::INFINITY });
-        }
-        let (number, exponent) = match rest.find(['e', 'E']) {
-            None => (rest, 0i64),
-            Some(i) => {
-                let digits = rest[i + 1..].strip_prefix(['+', '-']).unwrap_or(&rest[i + 1..]);
-                if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
-                    return Err(invalid());
-                }
-                let e: i64 = rest[i + 1..].parse().map_err(|_| overflow())?;
-                (&rest[..i], e)
-            }
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() && fraction.is_empty()
-            || !whole.bytes().chain(fraction.bytes()).all(|b| b.is_ascii_digit())
-        {
-            return Err(invalid());
-        }
-        if exponent.unsigned_abs() > i32::MAX as u64 / 2 {
-            return Err(overflow());
-        }
-        let scale = fraction.len() as i64 - exponent;
-        let whole = whole.trim_start_matches('0');
-        let digits = whole.len() + fraction.len();
-        let (shown, pad) = if scale < 0 { (0, -scale) } else { (scale, 0) };
-        if digits <= 18 && shown <= SCALE_MAX as i64 && pad == 0 {
-            let m = whole.bytes().chain(fraction.bytes()).fold(0i64, |a, d| a * 10 + (d - b'0') as i64);
-            return Ok(Numeric::from_parts(if negative { -m } else { m }, shown as u16));
-        }
-        if digits as i64 + pad - shown > WEIGHT_DIGITS_MAX {
-            // Leading zeros of the fraction do not count.
-            let zero = whole.is_empty() && fraction.bytes().all(|b| b == b'0');
-            if zero {
-                return Ok(Numeric::from_parts(0, 0));
-            }
-            return Err(overflow());
-        }
-        if shown > SCALE_MAX as i64 {
-            return Err(overflow());
-        }
-        // Reading millions of zeros would take long.
-        let fraction = if whole.is_empty() { fraction.trim_start_matches('0') } else { fraction };
-        let m = parse_digits(format!("0{whole}{fraction}").as_bytes()) * pow10(pad as u32);
-        Numeric::new_big(if negative { -m } else { m }, shown as u16)
-    }
-
     /// Appends the text form.
     pub fn write(&self, out: &mut Vec<u8>) {
         match &self.0 {
@@ -720,15 +662,6 @@ fn decimal_digits(m: &BigInt) -> usize {
     let [least, most] =
         [m.bits().saturating_sub(1), m.bits()].map(|b| (b as f64 * std::f64::consts::LOG10_2) as usize + 1);
     if least == most || m.magnitude() < pow10(least as u32).magnitude() { least } else { most }
-}
-
-/// Reads ASCII digits, many by halves: one by one takes quadratic time.
-fn parse_digits(digits: &[u8]) -> BigInt {
-    if digits.len() <= 4_000 {
-        return BigInt::parse_bytes(digits, 10).unwrap_or_default();
-    }
-    let (high, low) = digits.split_at(digits.len() / 2);
-    parse_digits(high) * pow10(low.len() as u32) + parse_digits(low)
 }
 
 fn strip_zeros(mut m: BigInt, mut scale: u16, least: u16) -> (BigInt, u16) {

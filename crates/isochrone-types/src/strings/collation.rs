@@ -7,6 +7,7 @@
 
 mod letters;
 mod locale;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use icu_locale_core::LanguageIdentifier;
 use unicode_normalization::char::is_combining_mark;
 
 pub use self::letters::{Case, Letters};
+pub use self::search::Search;
 use crate::containers::array::{Array, Items};
 use crate::containers::record;
 use crate::{Datum, Error, Result, Settings, Type};

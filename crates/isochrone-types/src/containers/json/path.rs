@@ -25,6 +25,29 @@ const LEVELS: [&[&str]; 5] = [
 ];
 const COMPARISON: usize = 2;
 
+/// The methods that convert an item to an SQL type, with the most integers that each takes. Nodes of cluster
+/// version 3 lack them.
+const CONVERSIONS: [(&str, usize); 11] = [
+    ("bigint", 0),
+    ("boolean", 0),
+    ("date", 0),
+    ("decimal", 2),
+    ("integer", 0),
+    ("number", 0),
+    ("string", 0),
+    ("time", 1),
+    ("time_tz", 1),
+    ("timestamp", 1),
+    ("timestamp_tz", 1),
+];
+
+/// Has the canonical text of a path one of [`CONVERSIONS`]? Its keys are all in quotes.
+pub(crate) fn has_conversion(canonical: &str) -> bool {
+    let steps =
+        super::Tokens(canonical).filter(|token| !token.starts_with('"')).flat_map(|token| token.split('.'));
+    steps.filter_map(|step| step.split_once('(')).any(|(name, _)| CONVERSIONS.iter().any(|c| c.0 == name))
+}
+
 pub(crate) struct Path {
     strict: bool,
     root: Node,
@@ -56,6 +79,8 @@ enum Accessor {
     Filter(Node),
     /// Only `datetime` has an argument.
     Method(&'static str, Option<String>),
+    /// One of [`CONVERSIONS`], with its precision and scale in decimal digits.
+    Conversion(&'static str, Vec<String>),
 }
 
 impl Path {
@@ -143,6 +168,7 @@ impl Accessor {
                 }
                 out.push("]")
             }
+            Accessor::Conversion(name, modifiers) => out.push(&format!(".{name}({})", modifiers.join(","))),
             Accessor::Method(name, argument) => {
                 out.push(&format!(".{name}("))?;
                 argument.iter().try_for_each(|text| string(text, out))?;

@@ -127,6 +127,17 @@ pub(crate) fn array_of(items: &[Datum], aggregate: bool, binary: bool, settings:
     finish(out, binary)
 }
 
+/// The text of a value as the key of an object.
+pub(crate) fn key_text(key: &Datum, settings: &Settings) -> Result<String> {
+    match key {
+        Datum::Null => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "object keys must not be null")),
+        Datum::Array(_) | Datum::Record(_) | Datum::Json(_) | Datum::Jsonb(_) => {
+            Err(Error::invalid_parameter("key value must be scalar, not array, composite, or json"))
+        }
+        key => scalar(key, key.natural_type(), settings),
+    }
+}
+
 /// An object of keys and values in turn. An aggregate leaves blanks inside the braces.
 pub(crate) fn object_of(
     items: &[Datum],
@@ -143,15 +154,7 @@ pub(crate) fn object_of(
         pairs.iter(),
         &mut out,
         |[key, d], out| {
-            match key {
-                Datum::Null => {
-                    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "object keys must not be null"))
-                }
-                Datum::Array(_) | Datum::Record(_) | Datum::Json(_) | Datum::Jsonb(_) => {
-                    Err(Error::invalid_parameter("key value must be scalar, not array, composite, or json"))
-                }
-                key => string(&scalar(key, key.natural_type(), settings)?, out),
-            }?;
+            string(&key_text(key, settings)?, out)?;
             out.push(" : ")?;
             value(d, d.natural_type(), ",", out)
         },

@@ -172,14 +172,16 @@ fn insert(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
     )
 }
 
+/// A second argument says whether arrays lose their nulls too.
 pub(super) fn strip_nulls(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let in_arrays = a.get(1).is_some_and(Datum::is_true);
     let (mut tokens, mut out) = (Tokens(document(&a[0])?), Text::new(c.settings));
     while let Some(token) = tokens.next() {
         c.settings.interrupt.check()?;
         let mut ahead = tokens.clone();
         if ahead.by_ref().take(2).eq([":", "null"]) {
             tokens = ahead;
-        } else if token != "," {
+        } else if token != "," && !(in_arrays && token == "null" && !out.as_str().is_empty()) {
             if nesting(token) >= 0 && token != ":" && out.as_str().ends_with(|c| c != ':') {
                 begin("", &mut out)?;
             }

@@ -536,8 +536,11 @@ impl<'a> Printer<'a> {
 /// `to_number`: reads by a template, a character for each of its places. 22P02 when no digit is found.
 pub(super) fn read(text: &str, template: &str) -> Result<Numeric> {
     let t = Template::parse(template)?;
-    if t.scientific || t.roman.is_some() || t.shift.is_some() {
-        return Err(Error::unsupported("EEEE, RN or V in to_number"));
+    if t.scientific || t.shift.is_some() {
+        return Err(Error::unsupported("EEEE or V in to_number"));
+    }
+    if t.roman.is_some() {
+        return read_roman(text, &t);
     }
     let (mut rest, mut digits, mut sign) = (text.chars().peekable(), String::new(), None);
     let is_sign = |c: &char| matches!(c, '+' | '-');
@@ -574,4 +577,27 @@ pub(super) fn read(text: &str, template: &str) -> Result<Numeric> {
     let n = Numeric::parse(&digits)?;
     let n = n.apply_typmod(t.before as u16 + n.scale(), n.scale() as i16)?;
     Ok(if matches!(sign, Some('-' | '<')) { n.neg() } else { n })
+}
+
+/// Only the shortest way to write a number is valid. What follows the numeral is ignored.
+fn read_roman(text: &str, t: &Template) -> Result<Numeric> {
+    const LETTERS_MAX: usize = 15;
+    if t.pieces.iter().filter(|piece| matches!(piece, Piece::Roman(_))).count() > 1 {
+        return Err(Error::syntax("cannot use \"RN\" twice"));
+    }
+    if t.anchor != Anchor::None || t.plus || t.minus || t.brackets || t.point {
+        return Err(Error::syntax("\"RN\" is incompatible with other formats"));
+    }
+    let before = t.pieces.iter().take_while(|piece| !matches!(piece, Piece::Roman(_)));
+    let rest = text.chars().skip(before.filter(|piece| !matches!(piece, Piece::Silent)).count());
+    let letters = rest.skip_while(|c| crate::text::is_space(*c)).map(|c| c.to_ascii_uppercase());
+    let numeral: String = letters.take(LETTERS_MAX).take_while(|c| "IVXLCDM".contains(*c)).collect();
+    let values =
+        numeral.chars().filter_map(|c| "IVXLCDM".find(c)).map(|at| [1, 5, 10, 50, 100, 500, 1000][at]);
+    // A letter before a higher one was added, but is to be subtracted.
+    let (n, _) = values.fold((0, 0), |(sum, last), v| (sum + v - if last < v { 2 * last } else { 0 }, v));
+    if roman(n).trim_start() != numeral {
+        return Err(Error::new(crate::SqlState::INVALID_TEXT_REPRESENTATION, "invalid Roman numeral"));
+    }
+    Ok(n.into())
 }

@@ -8,7 +8,10 @@
 use std::collections::BTreeMap;
 
 use super::stamp::{DAYS, MONTHS, ROMAN, pattern};
-use crate::scalars::datetime::{SECOND_MICROS, day_of_week, days_from_civil, days_in_month, round_micros};
+use crate::scalars::datetime::abbreviations::{Abbreviation, abbreviation};
+use crate::scalars::datetime::{
+    self, SECOND_MICROS, day_of_week, days_from_civil, days_in_month, round_micros,
+};
 use crate::{Error, Result, SqlState, Type};
 
 #[derive(Clone, Copy)]
@@ -71,6 +74,11 @@ fn names(pattern: &str) -> Option<(&'static str, Vec<&'static str>)> {
     })
 }
 
+/// Does the pattern read an offset from Greenwich, which may begin with a sign?
+fn has_sign(pattern: &str) -> bool {
+    matches!(pattern, "TZH" | "TZ" | "OF")
+}
+
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_DATETIME_FORMAT, message)
 }
@@ -90,6 +98,7 @@ struct Reader<'a> {
     short_year: bool,
     precision: Option<u8>,
     zone_sign: Option<i64>,
+    abbreviation: Option<Abbreviation>,
 }
 
 impl Reader<'_> {
@@ -113,6 +122,16 @@ impl Reader<'_> {
         let digits;
         (digits, self.rest) = self.rest.split_at(width);
         Ok((digits.parse::<i32>().map_err(|_| overflow())?.into(), width))
+    }
+
+    /// Takes the longest abbreviation of a time zone that comes next, if there is one.
+    fn skip_abbreviation(&mut self) -> bool {
+        const LETTERS_MAX: usize = 10;
+        let rest = self.rest;
+        let found = (1..=LETTERS_MAX)
+            .rev()
+            .find_map(|n| Some((abbreviation(&rest.get(..n)?.to_ascii_lowercase())?, &rest[n..])));
+        found.map(|(meaning, rest)| (self.abbreviation, self.rest) = (Some(meaning), rest)).is_some()
     }
 
     /// Reads by a pattern: the field that it sets, and its value.
@@ -139,7 +158,12 @@ impl Reader<'_> {
         }
         let width = match name {
             "TZ" | "OF" => {
-                return Err(Error::unsupported(format!("formatting field \"{name}\" outside to_char")));
+                let hours = self.number(name, fixed.then_some(2))?.0;
+                if self.skip(|c| c == ':') {
+                    let minutes = self.number(name, fixed.then_some(2))?.0;
+                    self.fields.insert("TZM", minutes);
+                }
+                return Ok(("TZH", hours));
             }
             "Y,YYY" => {
                 let thousands = self.number(name, None)?.0;
@@ -239,7 +263,12 @@ impl Reader<'_> {
         Ok(round_micros(micros.ok_or_else(overflow)?, self.precision))
     }
 
-    fn east(&self) -> Result<Option<i64>> {
+    fn east(&self, days: i64, micros: i64) -> Result<Option<i64>> {
+        if let (Some(abbreviation), None) = (self.abbreviation, self.zone_sign) {
+            let local = days.saturating_mul(datetime::DAY_MICROS).saturating_add(micros);
+            let local = local.clamp(datetime::TIMESTAMP_MIN, datetime::TIMESTAMP_END);
+            return Ok(Some(abbreviation.offset(local, true).into()));
+        }
         let [hours @ 0..=15, minutes @ 0..60] = ["TZH", "TZM"].map(|f| self.get(f).unwrap_or(0)) else {
             return Err(Error::new(
                 SqlState::INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
@@ -275,8 +304,11 @@ pub(super) fn read(text: &str, template: &str, standard: bool) -> Result<(i64, i
             Node::Separator(_) if !exact => spare -= i64::from(!r.skip(is_separator)),
             Node::Char(_) if !exact && spare > 0 => spare -= 1,
             Node::Separator(_) | Node::Char(_) => _ = r.skip(|_| true),
+            Node::Field { name: "TZ", .. } if r.skip_abbreviation() => {
+                spare = if exact { 0 } else { r.skip_blanks() }
+            }
             Node::Field { name, loose, ordinal } => {
-                if name == "TZH" {
+                if has_sign(name) {
                     // The minus may have been taken for a separator.
                     let taken = spare > 0 && text[..text.len() - r.rest.len()].ends_with('-');
                     r.zone_sign =
@@ -285,7 +317,7 @@ pub(super) fn read(text: &str, template: &str, standard: bool) -> Result<(i64, i
                     r.zone_sign.get_or_insert(1);
                 }
                 let digit_follows = match nodes.get(i + 1) {
-                    Some(Node::Field { name, .. }) => names(name).is_none() && *name != "TZH",
+                    Some(Node::Field { name, .. }) => names(name).is_none() && !has_sign(name),
                     next => matches!(next, Some(Node::Char('0'..='9'))),
                 };
                 let (field, value) = r.field(name, digit_follows && !loose)?;
@@ -305,7 +337,8 @@ pub(super) fn read(text: &str, template: &str, standard: bool) -> Result<(i64, i
         return Err(invalid("trailing characters remain in input string after datetime format"));
     }
     let micros = r.micros()?;
-    Ok((r.days()?, micros, r.east()?))
+    let days = r.days()?;
+    Ok((days, micros, r.east(days, micros)?))
 }
 
 /// The type, without a time zone, that the fields of a standard template make.
@@ -315,7 +348,7 @@ pub(super) fn local_type(template: &str) -> Result<Type> {
         let Node::Field { name, .. } = node else { continue };
         match name {
             "FX" => {}
-            "TZH" | "TZM" => zoned = true,
+            "TZH" | "TZM" | "TZ" | "OF" => zoned = true,
             "AM" | "PM" | "A.M." | "P.M." | "MI" | "MS" | "US" => timed = true,
             _ if name.starts_with(['H', 'S', 'F']) => timed = true,
             _ => dated = true,

@@ -177,15 +177,27 @@ pub(crate) fn extract_timetz(field: &str, micros: i64, east: i64) -> Result<Nume
         _ => extract_time(field, micros),
     }
 }
-/// `extract(field from interval)`
-pub(crate) fn extract_interval(field: &str, v: &Interval) -> Result<Numeric> {
+
+/// `extract(field from interval)`. `None` is NULL.
+pub(crate) fn extract_interval(field: &str, v: &Interval) -> Result<Option<Numeric>> {
     let u = unit(field).ok_or_else(|| not_recognized(field, "interval"))?;
+    let value = interval_field(u, v).ok_or_else(|| not_supported(field, "interval"))?;
+    Ok(match u {
+        _ if v.is_finite() => Some(value),
+        // The hours and days of an interval do not start again, as those of a date do.
+        "hour" | "day" => infinite_field("epoch", v.months > 0),
+        _ => infinite_field(u, v.months > 0),
+    })
+}
+
+fn interval_field(u: &str, v: &Interval) -> Option<Numeric> {
     if let Some(n) = clock_field(u, v.micros) {
-        return Ok(n);
+        return Some(n);
     }
     let (years, months) = (v.months as i64 / 12, v.months as i64 % 12);
-    Ok(match u {
+    Some(match u {
         "day" => (v.days as i64).into(),
+        "week" => (v.days as i64 / 7).into(),
         "month" => months.into(),
         "quarter" => (months / 3 + 1).into(),
         "year" => years.into(),
@@ -198,7 +210,7 @@ pub(crate) fn extract_interval(field: &str, v: &Interval) -> Result<Numeric> {
             let micros = days * 3_600_000_000 + v.micros as i128;
             Numeric::from_i128(micros).shift_right(6)
         }
-        _ => return Err(not_supported(field, "interval")),
+        _ => return None,
     })
 }
 
@@ -273,7 +285,7 @@ pub(crate) fn trunc_interval(field: &str, v: &Interval) -> Result<Interval> {
     let u = unit(field).ok_or_else(|| not_recognized(field, "interval"))?;
     let months = |n: i32| Ok(Interval { months: v.months / n * n, days: 0, micros: 0 });
     let micros = |n: i64| Ok(Interval { micros: v.micros / n * n, ..*v });
-    match u {
+    let cut = match u {
         "millennium" => months(12_000),
         "century" => months(1_200),
         "decade" => months(120),
@@ -287,5 +299,6 @@ pub(crate) fn trunc_interval(field: &str, v: &Interval) -> Result<Interval> {
         "milliseconds" => micros(1_000),
         "microseconds" => Ok(*v),
         _ => Err(not_truncatable(u, field, "interval")),
-    }
+    };
+    cut.map(|cut| if v.is_finite() { cut } else { *v })
 }

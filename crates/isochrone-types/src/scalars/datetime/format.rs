@@ -143,6 +143,7 @@ pub(crate) fn write_timestamptz(ts: i64, settings: &Settings, out: &mut Vec<u8>)
 /// Appends an interval.
 pub(crate) fn write_interval(v: &Interval, settings: &Settings, out: &mut Vec<u8>) {
     let text = match settings.interval_style {
+        _ if !v.is_finite() => if v.months > 0 { "infinity" } else { "-infinity" }.to_owned(),
         IntervalStyle::Postgres => postgres(v),
         IntervalStyle::Iso8601 => iso_8601(v),
         IntervalStyle::SqlStandard => sql_standard(v),

@@ -1,10 +1,35 @@
 //! Arithmetic with intervals.
+//!
+//! An infinite operand gives an infinite result. Failure: 22008 when infinities cancel each other, and when
+//! finite operands leave the range.
 
 use super::*;
 use crate::datum::Interval;
 
+/// 1 for `infinity`, -1 for `-infinity`, and 0 for any other interval.
+fn infinite_sign(v: &Interval) -> i32 {
+    if v.is_finite() { 0 } else { v.months.signum() }
+}
+
+/// The same for a timestamp.
+fn infinite_stamp_sign(ts: i64) -> i32 {
+    if is_infinite(ts) { ts.signum() as i32 } else { 0 }
+}
+
+/// The infinity that has the sign of this number. Zero is out of range.
+fn infinity(sign: i32) -> Result<Interval> {
+    match sign {
+        0 => Err(interval_out_of_range()),
+        1.. => Ok(Interval::INFINITY),
+        _ => Ok(Interval::NEG_INFINITY),
+    }
+}
+
 /// The sum of two intervals, part by part.
 pub(crate) fn add(a: &Interval, b: &Interval) -> Result<Interval> {
+    if !a.is_finite() || !b.is_finite() {
+        return infinity(infinite_sign(a) + infinite_sign(b));
+    }
     let sum = || {
         Some(Interval {
             months: a.months.checked_add(b.months)?,
@@ -12,11 +37,14 @@ pub(crate) fn add(a: &Interval, b: &Interval) -> Result<Interval> {
             micros: a.micros.checked_add(b.micros)?,
         })
     };
-    sum().ok_or_else(interval_out_of_range)
+    sum().filter(Interval::is_finite).ok_or_else(interval_out_of_range)
 }
 
 /// The difference of two intervals, part by part.
 pub(crate) fn sub(a: &Interval, b: &Interval) -> Result<Interval> {
+    if !a.is_finite() || !b.is_finite() {
+        return infinity(infinite_sign(a) - infinite_sign(b));
+    }
     let difference = || {
         Some(Interval {
             months: a.months.checked_sub(b.months)?,
@@ -24,11 +52,14 @@ pub(crate) fn sub(a: &Interval, b: &Interval) -> Result<Interval> {
             micros: a.micros.checked_sub(b.micros)?,
         })
     };
-    difference().ok_or_else(interval_out_of_range)
+    difference().filter(Interval::is_finite).ok_or_else(interval_out_of_range)
 }
 
 /// The negated interval.
 pub(crate) fn neg(a: &Interval) -> Result<Interval> {
+    if !a.is_finite() {
+        return infinity(-infinite_sign(a));
+    }
     let n = || {
         Some(Interval {
             months: a.months.checked_neg()?,
@@ -36,11 +67,14 @@ pub(crate) fn neg(a: &Interval) -> Result<Interval> {
             micros: a.micros.checked_neg()?,
         })
     };
-    n().ok_or_else(interval_out_of_range)
+    n().filter(Interval::is_finite).ok_or_else(interval_out_of_range)
 }
 
 /// The interval times a number; fractions of months go to days, of days to time.
 pub(crate) fn mul(a: &Interval, factor: f64) -> Result<Interval> {
+    if !a.is_finite() || factor.is_infinite() {
+        return infinity(a.span().signum() as i32 * (i32::from(factor > 0.0) - i32::from(factor < 0.0)));
+    }
     scale(a, |v| v * factor)
 }
 
@@ -48,6 +82,9 @@ pub(crate) fn mul(a: &Interval, factor: f64) -> Result<Interval> {
 pub(crate) fn div(a: &Interval, divisor: f64) -> Result<Interval> {
     if divisor == 0.0 {
         return Err(Error::division_by_zero());
+    }
+    if !a.is_finite() {
+        return mul(a, if divisor.is_finite() { divisor } else { 0.0 });
     }
     scale(a, |v| v / divisor)
 }
@@ -76,6 +113,9 @@ fn scale(a: &Interval, f: impl Fn(f64) -> f64) -> Result<Interval> {
 
 /// Moves hours beyond a day to days (`justify_hours`).
 pub(crate) fn justify_hours(a: &Interval) -> Result<Interval> {
+    if !a.is_finite() {
+        return Ok(*a);
+    }
     let mut days = a.days as i64 + a.micros / DAY_MICROS;
     let mut micros = a.micros % DAY_MICROS;
     if days > 0 && micros < 0 {
@@ -90,6 +130,9 @@ pub(crate) fn justify_hours(a: &Interval) -> Result<Interval> {
 
 /// Moves 30 days to a month (`justify_days`).
 pub(crate) fn justify_days(a: &Interval) -> Result<Interval> {
+    if !a.is_finite() {
+        return Ok(*a);
+    }
     let mut months = a.months as i64 + (a.days / 30) as i64;
     let mut days = a.days % 30;
     if months > 0 && days < 0 {
@@ -104,6 +147,9 @@ pub(crate) fn justify_days(a: &Interval) -> Result<Interval> {
 
 /// Both, with one sign throughout (`justify_interval`).
 pub(crate) fn justify_interval(a: &Interval) -> Result<Interval> {
+    if !a.is_finite() {
+        return Ok(*a);
+    }
     let mut days = a.days as i64 + a.micros / DAY_MICROS;
     let mut micros = a.micros % DAY_MICROS;
     let mut months = a.months as i64 + days / 30;
@@ -126,10 +172,19 @@ pub(crate) fn justify_interval(a: &Interval) -> Result<Interval> {
     Ok(Interval { months, days: days as i32, micros })
 }
 
+/// The sum of a timestamp and an interval, of which at least one is infinite.
+fn infinite_sum(ts: i64, v: &Interval) -> Result<i64> {
+    match infinite_stamp_sign(ts) + infinite_sign(v) {
+        0 => Err(timestamp_out_of_range()),
+        1.. => Ok(TIMESTAMP_INFINITY),
+        _ => Ok(TIMESTAMP_NEG_INFINITY),
+    }
+}
+
 /// A local timestamp plus an interval: months first (to the last day of a shorter month), then days, then time.
 pub(crate) fn add_to_timestamp(ts: i64, v: &Interval) -> Result<i64> {
-    if is_infinite(ts) {
-        return Ok(ts);
+    if is_infinite(ts) || !v.is_finite() {
+        return infinite_sum(ts, v);
     }
     let ts = add_months_days(ts, v)?;
     ts.checked_add(v.micros).and_then(check_timestamp).ok_or_else(timestamp_out_of_range)
@@ -153,8 +208,8 @@ fn add_months_days(ts: i64, v: &Interval) -> Result<i64> {
 
 /// A timestamptz plus an interval: months and days are of the zone's local time, time is absolute.
 pub(crate) fn add_to_timestamptz(ts: i64, v: &Interval, zone: &TimeZone) -> Result<i64> {
-    if is_infinite(ts) {
-        return Ok(ts);
+    if is_infinite(ts) || !v.is_finite() {
+        return infinite_sum(ts, v);
     }
     // Months and days are two steps: each may land in an hour that the zone skips.
     let mut moved = ts;
@@ -166,10 +221,19 @@ pub(crate) fn add_to_timestamptz(ts: i64, v: &Interval, zone: &TimeZone) -> Resu
     moved.checked_add(v.micros).and_then(check_timestamp).ok_or_else(timestamp_out_of_range)
 }
 
+/// `a - b` of two timestamps, in days and time.
+pub(crate) fn between(a: i64, b: i64) -> Result<Interval> {
+    if is_infinite(a) || is_infinite(b) {
+        return infinity(infinite_stamp_sign(a) - infinite_stamp_sign(b));
+    }
+    let micros = a.checked_sub(b).ok_or_else(interval_out_of_range)?;
+    justify_hours(&Interval { months: 0, days: 0, micros })
+}
+
 /// `age(a, b)`: years, months, days and time between two local timestamps.
 pub(crate) fn age(a: i64, b: i64) -> Result<Interval> {
     if is_infinite(a) || is_infinite(b) {
-        return Err(timestamp_out_of_range());
+        return between(a, b);
     }
     let sign = if a < b { -1 } else { 1 };
     let (late, early) = if a < b { (b, a) } else { (a, b) };

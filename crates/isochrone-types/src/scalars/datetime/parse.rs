@@ -104,7 +104,7 @@ fn word(text: &str) -> Option<Word> {
     ];
     Some(match text {
         "-infinity" => Word::Infinity(false),
-        "infinity" => Word::Infinity(true),
+        "infinity" | "+infinity" => Word::Infinity(true),
         "epoch" => Word::Epoch,
         "now" => Word::Now,
         "yesterday" => Word::Today(-1),

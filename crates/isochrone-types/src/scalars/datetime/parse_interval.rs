@@ -367,7 +367,15 @@ fn sum_separated<'a>(sum: &mut Sum, text: &'a str, separator: char, units: [Unit
 /// Reads an interval into a type with this modifier.
 pub(crate) fn parse_interval(text: &str, modifier: Option<IntervalModifier>) -> Result<Interval> {
     let kept = modifier.and_then(IntervalModifier::fields);
-    let sum = match fields(text, BYTES_MAX, is_word).ok_or(Fail::Format).and_then(|f| sum_fields(&f, kept)) {
+    let all = fields(text, BYTES_MAX, is_word);
+    if let Some([only]) = all.as_deref() {
+        match &*only.text {
+            "infinity" | "+infinity" => return Ok(Interval::INFINITY),
+            "-infinity" => return Ok(Interval::NEG_INFINITY),
+            _ => {}
+        }
+    }
+    let sum = match all.ok_or(Fail::Format).and_then(|f| sum_fields(&f, kept)) {
         Err(Fail::Format) => sum_iso(text),
         sum => sum,
     };
@@ -388,7 +396,7 @@ pub(crate) fn parse_interval(text: &str, modifier: Option<IntervalModifier>) -> 
 
 /// What of an interval a type with this modifier keeps.
 pub(crate) fn cut_interval(v: &Interval, modifier: Option<IntervalModifier>) -> Interval {
-    let Some(modifier) = modifier else { return *v };
+    let Some(modifier) = modifier.filter(|_| v.is_finite()) else { return *v };
     use IntervalFields::*;
     let to = |unit: i64| Interval { micros: v.micros - v.micros % unit, ..*v };
     let cut = match modifier.fields() {
@@ -399,7 +407,9 @@ pub(crate) fn cut_interval(v: &Interval, modifier: Option<IntervalModifier>) -> 
         Some(Minute | DayToMinute | HourToMinute) => to(60 * SECOND_MICROS),
         Some(Second | DayToSecond | HourToSecond | MinuteToSecond) | None => *v,
     };
-    Interval { micros: round_micros(cut.micros, modifier.digits()), ..cut }
+    let rounded = Interval { micros: round_micros(cut.micros, modifier.digits()), ..cut };
+    // Rounding stops at the end of the range, which must not make an infinity.
+    if rounded.is_finite() { rounded } else { cut }
 }
 
 #[cfg(test)]

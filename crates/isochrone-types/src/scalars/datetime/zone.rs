@@ -140,6 +140,14 @@ impl TimeZone {
         }
     }
 
+    /// The same for arithmetic, which spans time: an abbreviation that moved stands for its place.
+    pub(crate) fn for_arithmetic(name: &str) -> Result<TimeZone> {
+        match abbreviation(&name.to_ascii_lowercase()) {
+            Some(Abbreviation::Zone(place)) => TimeZone::at(place, 0, false),
+            _ => TimeZone::at(name, 0, false),
+        }
+    }
+
     /// The name, as `SHOW timezone` prints it.
     pub fn name(&self) -> &str {
         &self.name

@@ -23,7 +23,7 @@ fn text_and_scale() {
     ] {
         assert_eq!(n(i).to_string(), o);
     }
-    for bad in ["", ".", "1e", "e5", "1x", "--1", "+nan", "1 2", "0x10", "1_0"] {
+    for bad in ["", ".", "1e", "e5", "1x", "--1", "+nan", "1 2", "0x1g", "1__0"] {
         assert_eq!(Numeric::parse(bad).unwrap_err().sqlstate, SqlState::INVALID_TEXT_REPRESENTATION, "{bad}");
     }
     assert_eq!(Numeric::parse("1e131072").unwrap_err().sqlstate, SqlState::NUMERIC_VALUE_OUT_OF_RANGE);

@@ -1,10 +1,14 @@
-//! `upper`, `lower` and `initcap` under collations that do not simply map each letter to one other.
+//! `upper`, `lower`, `initcap` and `casefold` under collations that have rules of their own for them.
 
 use icu_casemap::CaseMapper;
+use icu_locale_core::LanguageIdentifier;
+use icu_properties::CodePointMapData;
+use icu_properties::props::GeneralCategory;
 
 use super::{Collator, TEXT_BYTES_MAX, with_short_runs};
 use crate::containers::array::Items;
 use crate::strings::unicode;
+use crate::work::Text;
 use crate::{Datum, Error, Result, Settings, SqlState, Type};
 
 /// Which letters have a case, and how it changes.
@@ -14,6 +18,11 @@ pub enum Letters {
     Ascii,
     /// All, by the rules of this collator's language: `ß` becomes `SS`.
     Language(Collator),
+    /// All, by Unicode's simple mappings, which give one letter for each. This is the built-in locale
+    /// `C.UTF-8`.
+    Simple,
+    /// All, by Unicode's full mappings, for no language. This is the built-in locale `PG_UNICODE_FAST`.
+    Full,
 }
 
 /// A change of case.
@@ -27,6 +36,8 @@ pub enum Case {
     Matched,
     /// `initcap`
     Title,
+    /// `casefold`
+    Fold,
 }
 
 impl Collator {
@@ -61,7 +72,51 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+fn simple_case(case: Case, text: &str, settings: &Settings) -> Result<Datum> {
+    let (icu, mut out, mut is_in_word) = (CaseMapper::new(), Text::new(settings), false);
+    let mut letter = |c: char| match case {
+        Case::Upper => icu.simple_uppercase(c),
+        Case::Lower | Case::Matched => icu.simple_lowercase(c),
+        Case::Fold => icu.simple_fold(c),
+        Case::Title => {
+            match std::mem::replace(&mut is_in_word, unicode::is_alphabetic(c) || c.is_ascii_digit()) {
+                true => icu.simple_lowercase(c),
+                false => icu.simple_uppercase(c),
+            }
+        }
+    };
+    out.push_mapped(text, |piece| piece.chars().map(&mut letter).collect())?;
+    out.finish()
+}
+
+/// `initcap` by the full mappings. A word is a run of letters and decimal digits.
+fn full_title(text: &str) -> String {
+    let (icu, root) = (CaseMapper::new(), &LanguageIdentifier::UNKNOWN);
+    let categories = CodePointMapData::<GeneralCategory>::new();
+    let ends_word = |c| !unicode::is_alphabetic(c) && categories.get(c) != GeneralCategory::DecimalNumber;
+    let has_case = |c| unicode::is_lowercase(c) || icu.simple_lowercase(c) != c;
+    let title = |word| icu.titlecase_segment_with_only_case_data_to_string(word, root, Default::default());
+    String::from_iter(text.split_inclusive(ends_word).map(|word| match word.starts_with(|c| !has_case(c)) {
+        true => icu.lowercase_to_string(word, root),
+        false => title(word),
+    }))
+}
+
 impl Letters {
+    /// Those of a locale of the provider `builtin`, all of which order texts by code points. 42809 for
+    /// another name.
+    pub fn of_builtin_locale(name: &str) -> Result<Letters> {
+        match name {
+            "C" => Ok(Letters::Ascii),
+            "C.UTF-8" | "C.UTF8" => Ok(Letters::Simple),
+            "PG_UNICODE_FAST" => Ok(Letters::Full),
+            _ => {
+                let message = format!("invalid locale name \"{name}\" for builtin provider");
+                Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
+            }
+        }
+    }
+
     /// Changes a text, or each text of an array.
     pub fn map(&self, case: Case, value: &Datum, settings: &Settings) -> Result<Datum> {
         settings.interrupt.check()?;
@@ -71,12 +126,17 @@ impl Letters {
         }
         let Some(text) = value.as_str() else { return Ok(Datum::Null) };
         crate::work::admit(text.len(), settings)?;
-        let Letters::Language(collator) = self else {
-            return Ok(Datum::from(match case {
-                Case::Upper => text.to_ascii_uppercase(),
-                Case::Lower | Case::Matched => text.to_ascii_lowercase(),
-                Case::Title => ascii_title(text),
-            }));
+        let collator = match self {
+            Letters::Ascii => {
+                return Ok(Datum::from(match case {
+                    Case::Upper => text.to_ascii_uppercase(),
+                    Case::Lower | Case::Matched | Case::Fold => text.to_ascii_lowercase(),
+                    Case::Title => ascii_title(text),
+                }));
+            }
+            Letters::Simple => return simple_case(case, text, settings),
+            Letters::Full => None,
+            Letters::Language(collator) => Some(collator),
         };
         if text.len() > TEXT_BYTES_MAX || with_short_runs(text).len() > text.len() {
             let message =
@@ -85,12 +145,18 @@ impl Letters {
                 Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Use COLLATE \"C.utf8\".")
             );
         }
-        let (icu, language) = (CaseMapper::new(), &collator.0.language);
+        let (icu, root) = (CaseMapper::new(), LanguageIdentifier::UNKNOWN);
+        let language = collator.map_or(&root, |collator| &collator.0.language);
         let title =
             |word| icu.titlecase_segment_with_only_case_data_to_string(word, language, Default::default());
         Ok(match case {
             Case::Upper => Datum::text(icu.uppercase_to_string(text, language)),
             Case::Lower | Case::Matched => Datum::text(icu.lowercase_to_string(text, language)),
+            Case::Fold if collator.is_some_and(Collator::has_dotless_i) => {
+                Datum::text(icu.fold_turkic_string(text))
+            }
+            Case::Fold => Datum::text(icu.fold_string(text)),
+            Case::Title if collator.is_none() => Datum::from(full_title(text)),
             Case::Title => Datum::from(String::from_iter(words(text).map(|word| {
                 match word.starts_with(unicode::is_numeric) {
                     true => icu.lowercase_to_string(word, language),

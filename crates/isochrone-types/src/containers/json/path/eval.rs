@@ -14,6 +14,8 @@ use crate::text::parse_text;
 use crate::work::{Room, Text};
 use crate::{CastContext, Datum, Error, EvalContext, Numeric, Result, Settings, SqlState, Type, cast};
 
+mod convert;
+
 #[derive(Clone)]
 pub(crate) struct Item {
     pub json: Jsonb,
@@ -290,6 +292,7 @@ impl<'a> Scope<'a> {
                 _ => Ok(()),
             },
             (Accessor::Method(name, template), _) => self.method(name, template.as_deref(), item, out),
+            (Accessor::Conversion(name, modifiers), _) => out.push(self.convert(name, modifiers, item)?),
         }
     }
 
@@ -524,6 +527,11 @@ fn iso_moment(text: &str, settings: &Settings) -> Option<Item> {
 
 fn by_template(text: &str, template: &str, settings: &Settings) -> Result<Item> {
     let (local, east) = crate::function::read_standard(text, template)?;
+    at_offset(local, east, settings)
+}
+
+/// A date, time or timestamp, on clocks that are so many seconds east of Greenwich if it has a zone.
+fn at_offset(local: Datum, east: Option<i64>, settings: &Settings) -> Result<Item> {
     let (value, east) = match (&local, east) {
         (Datum::Time(t), Some(east)) => (Datum::Timetz(*t, east as i32), east),
         (Datum::Timestamp(t), Some(east)) => {

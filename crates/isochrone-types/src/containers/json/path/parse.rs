@@ -1,7 +1,8 @@
 //! The text of a path to its tree, by precedence climbing.
 
-use super::{Accessor, COMPARISON, HEIGHT_MAX, LAST_LEVEL, LEVELS, Node, Path};
+use super::{Accessor, COMPARISON, CONVERSIONS, HEIGHT_MAX, LAST_LEVEL, LEVELS, Node, Path};
 use crate::containers::json::{Kind, write};
+use crate::scalars::digits::{after_digits, radix_prefix};
 use crate::work::{Room, Text};
 use crate::{Error, EvalContext, Numeric, Result, Settings, SqlState};
 
@@ -194,11 +195,14 @@ impl<'a> Parser<'a> {
     }
 
     fn number(&mut self) -> Result<String> {
-        let (all, digits) = (self.ahead(), |s: &'a str| s.trim_start_matches(|c: char| c.is_ascii_digit()));
-        let rest = all.strip_prefix('0').unwrap_or(digits(all));
-        let rest = rest.strip_prefix('.').map_or(rest, digits);
-        let rest =
-            rest.strip_prefix(['e', 'E']).map_or(rest, |e| digits(e.strip_prefix(['+', '-']).unwrap_or(e)));
+        let (all, digits) = (self.ahead(), |s: &'a str| after_digits(s, 10));
+        let rest = if let Some((radix, rest)) = radix_prefix(all) {
+            after_digits(rest, radix)
+        } else {
+            let rest = all.strip_prefix('0').unwrap_or(digits(all));
+            let rest = rest.strip_prefix('.').map_or(rest, digits);
+            rest.strip_prefix(['e', 'E']).map_or(rest, |e| digits(e.strip_prefix(['+', '-']).unwrap_or(e)))
+        };
         let number =
             Numeric::parse(&all[..all.len() - rest.len()]).ok().filter(|_| !rest.starts_with(is_word));
         let text = number.ok_or_else(|| self.unexpected())?.to_string();
@@ -264,6 +268,24 @@ impl<'a> Parser<'a> {
         if self.eat("last") { Ok(LAST_LEVEL) } else { self.number()?.parse().map_err(|_| self.unexpected()) }
     }
 
+    /// Up to `most` integers, and the closing bracket.
+    fn modifiers(&mut self, most: usize, may_have_sign: bool) -> Result<Vec<String>> {
+        let mut all = Vec::new();
+        while !self.eat(")") {
+            if all.len() == most || !all.is_empty() && !self.eat(",") {
+                return Err(self.unexpected());
+            }
+            let is_negative = may_have_sign && self.one_of(&["+", "-"]) == Some("-");
+            let (written, number) = (self.ahead(), Numeric::parse(&self.number()?)?);
+            if crate::scalars::digits::integer(&written[..written.len() - self.rest.len()]).is_none() {
+                self.rest = written;
+                return Err(self.unexpected());
+            }
+            all.push(if is_negative { number.neg() } else { number }.to_string());
+        }
+        Ok(all)
+    }
+
     fn accessor(&mut self, start: &str) -> Result<Accessor> {
         match start {
             ". **" if self.eat("{") => {
@@ -295,6 +317,11 @@ impl<'a> Parser<'a> {
             _ if self.ahead().starts_with(|c: char| c.is_ascii_digit()) => Err(self.unexpected()),
             _ => {
                 let name = self.name()?;
+                if let Some((method, most)) =
+                    CONVERSIONS.into_iter().find(|c| c.0.eq_ignore_ascii_case(&name) && self.eat("("))
+                {
+                    return Ok(Accessor::Conversion(method, self.modifiers(most, method == "decimal")?));
+                }
                 let Some(method) =
                     METHODS.into_iter().find(|m| m.eq_ignore_ascii_case(&name) && self.eat("("))
                 else {
