@@ -1,11 +1,26 @@
 //! Every line of `golden.txt` is a question that PostgreSQL 15 has answered: input, casts, operators, functions,
 //! aggregates. We must answer the same, or with the same SQLSTATE; where we deliberately do not, the line's answer is
 //! followed by `~` and ours, so that the difference is on record. `GOLDEN_FILE` names a longer table instead.
+//! `golden_pg18.txt` has what later versions added, as PostgreSQL 18 has answered it to `record.py`.
+//!
+//! | Kind | Question |
+//! |---|---|
+//! | `i`, `c` | The input of a type, and a cast to one |
+//! | `o`, `f`, `s` | An operator, a function, and one that returns a set, whose rows are joined by a bar |
+//! | `x` | EXTRACT of a field |
+//! | `a`, `p` | An aggregate of single values, and one of pairs |
+//! | `l` | A change of case, under the collation that follows its name |
+//! | `n` | A search under a collation that ignores case, accents and punctuation |
+//! | `set` | No question: a setting for the lines that follow |
 
+use isochrone_types::strings::collation::{Case, Collator, Letters, Search};
 use isochrone_types::text::{parse_text, to_text};
 use isochrone_types::*;
 
 fn type_named(name: &str) -> Type {
+    if let Some(element) = name.strip_suffix("[]") {
+        return type_named(element).array_of().unwrap();
+    }
     match name.split_once('(') {
         None => Type::from_sql_name(name).unwrap_or_else(|| panic!("type {name}")),
         Some((base, rest)) => {
@@ -71,19 +86,73 @@ fn answer(kind: &str, name: &str, args: &[(Type, &str)], s: &Settings) -> Result
             }
             (state.finish(s)?, spec.result)
         }
+        "p" => {
+            let spec = aggregate::aggregate(name, &types[..2])?.expect("an aggregate");
+            let mut state = spec.init();
+            values.chunks(2).try_for_each(|pair| state.update(pair))?;
+            (state.finish(s)?, spec.result)
+        }
+        "s" => {
+            let (f, mut rows) = (function::sets::resolve_set_function(name, &types)?, Vec::new());
+            EvalContext::with_settings(s, |c| {
+                let mut next = f.start(&values, c)?;
+                while next(&mut rows, c)? {}
+                Ok::<_, Error>(())
+            })?;
+            return Ok(Vec::from_iter(rows.iter().map(|d| to_text(d, &f.columns[0].1, s))).join("|"));
+        }
+        "l" => (change_case(name, &values[0], s)?, Type::Text),
+        "n" => {
+            let collator = Collator::new("und-u-ks-level1-ka-shifted", false)?;
+            let found = Search::named(name).expect("a search").call(&collator, &values, s)?;
+            let ty = found.natural_type();
+            (found, ty)
+        }
         other => panic!("kind {other}"),
     };
     Ok(if datum.is_null() { "<NULL>".to_owned() } else { to_text(&datum, &ty, s) })
 }
 
+fn change_case(name: &str, text: &Datum, s: &Settings) -> Result<Datum> {
+    let (function, collation) = name.split_once(' ').expect("a collation");
+    let letters = match collation.strip_suffix("-x-icu") {
+        Some(language) => Letters::Language(Collator::new(language, true)?),
+        None => Letters::of_builtin_locale(&collation.replace("pg_c_utf8", "C.UTF-8").to_ascii_uppercase())?,
+    };
+    let case = match function {
+        "upper" => Case::Upper,
+        "lower" => Case::Lower,
+        "initcap" => Case::Title,
+        _ => Case::Fold,
+    };
+    letters.map(case, text, s)
+}
+
 #[test]
 fn answers_are_postgresqls() {
-    let s = Settings::default();
+    let more = std::env::var("GOLDEN_FILE").map(|f| std::fs::read_to_string(f).unwrap());
+    check_answers(more.as_deref().unwrap_or(include_str!("golden.txt")));
+}
+
+#[test]
+fn answers_are_those_of_postgresql_18() {
+    check_answers(include_str!("golden_pg18.txt"));
+}
+
+fn check_answers(table: &str) {
+    let mut s = Settings::default();
     let mut wrong = Vec::new();
     let mut count = 0;
-    let more = std::env::var("GOLDEN_FILE").map(|f| std::fs::read_to_string(f).unwrap());
-    let table = more.as_deref().unwrap_or(include_str!("golden.txt"));
     for line in table.lines().filter(|l| !l.starts_with('#')) {
+        if let Some(setting) = line.strip_prefix("set\t") {
+            match setting.split_once('\t').expect("a value") {
+                ("TimeZone", zone) => s.time_zone = TimeZone::parse(zone).unwrap(),
+                ("seed", seed) => s.set_seed(seed.parse().unwrap()),
+                ("extra_float_digits", digits) => s.extra_float_digits = digits.parse().unwrap(),
+                other => panic!("setting {other:?}"),
+            }
+            continue;
+        }
         let (question, want) = line.split_once("\t=>\t").expect("an answer");
         let want = want.split_once("\t~\t").map_or(want, |w| w.1);
         let fields: Vec<&str> = question.split('\t').collect();
