@@ -63,4 +63,5 @@ def statements(rng: Random) -> Iterator[str]:
     yield from (f"INSERT INTO t VALUES ({n}, '{rng.choice(INTERVALS)}')" for n in range(8))
     yield from (rng.choice([literal, literal, infinite, infinite, unnamed])(rng) for _ in range(200))
     yield "CREATE VIEW v AS SELECT * FROM (SELECT 0x10 AS a), (SELECT interval 'infinity' AS b)"
-    yield from ("TABLE v", "SELECT pg_get_viewdef('v') -- 18")
+    again = "DO $$ BEGIN EXECUTE 'CREATE OR REPLACE VIEW v AS ' || pg_get_viewdef('v'); END $$"
+    yield from ("TABLE v", again, "TABLE v")

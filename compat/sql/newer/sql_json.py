@@ -167,4 +167,5 @@ def statements(rng: Random) -> Iterator[str]:
         if number % 8 == 0:
             yield f"CREATE VIEW v{number} AS {query}"
             yield f"TABLE v{number}"
-            yield f"SELECT pg_get_viewdef('v{number}') -- 18"
+            again = f"'CREATE OR REPLACE VIEW v{number} AS ' || pg_get_viewdef('v{number}')"
+            yield from (f"DO $$ BEGIN EXECUTE {again}; END $$", f"TABLE v{number}")

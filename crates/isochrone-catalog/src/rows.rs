@@ -44,10 +44,13 @@ pub fn key_loses(ty: Type) -> bool {
     }
 }
 
-/// Older releases read arrays of one dimension from 1 only: 0A000 for others while one may be in the cluster.
+/// Refuses the values that an older release would misread, while one may be in the cluster.
 pub fn check_forms(row: &[Datum], store: &dyn isochrone_kv::KvStore) -> Result<(), Error> {
     if row.iter().any(|d| matches!(d, Datum::Array(a) if !a.is_plain())) && !store.has_version(CATALOG) {
         return Err(upgrade::unsupported("storing an array of several dimensions or with bounds"));
+    }
+    if !store.has_version(isochrone_base::version::POSTGRES_18) && row.iter().any(upgrade::is_recent_value) {
+        return Err(upgrade::refusal("storing an infinite interval, or a jsonpath with a conversion,"));
     }
     Ok(())
 }

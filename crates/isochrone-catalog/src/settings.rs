@@ -456,6 +456,7 @@ impl Settings {
             transaction_time: self.eval.transaction_time,
             interrupt: self.eval.interrupt.clone(),
             seed: self.eval.seed.clone(),
+            uuid_clock: self.eval.uuid_clock.clone(),
             tids: self.eval.tids.clone(),
             catalog: self.eval.catalog.clone(),
             memory: self.eval.memory.clone(),

@@ -40,6 +40,8 @@ pub enum WaitingCall {
     Sequence(&'static str),
     /// `pg_sequence_last_value`.
     SequencePosition,
+    /// `pg_get_sequence_data`, whose row comes in an array.
+    SequenceData,
 }
 
 impl WaitingCall {
@@ -55,6 +57,7 @@ impl WaitingCall {
             WaitingCall::TriggerDepth => "pg_trigger_depth",
             WaitingCall::LexemeStatistics => "ts_stat",
             WaitingCall::SequencePosition => "pg_sequence_last_value",
+            WaitingCall::SequenceData => "pg_get_sequence_data",
             WaitingCall::Crosstab => "crosstab",
             WaitingCall::RewriteByRules => "ts_rewrite",
             WaitingCall::Sequence(name)

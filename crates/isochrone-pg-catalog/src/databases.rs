@@ -5,6 +5,8 @@ use isochrone_catalog::collations::{DEFAULT_OID, Locale};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::oids::{PG_AUTHID, PG_DATABASE};
 use isochrone_catalog::snapshot::PLPGSQL_OID;
+use isochrone_types::function::sets::records;
+use isochrone_types::{Datum, Error, EvalContext};
 
 use crate::{ROLE_OID, Rows, Source, initial_privileges};
 
@@ -24,8 +26,20 @@ pub(crate) fn pg_extension(s: &Source) -> Rows {
     Ok(rows.collect())
 }
 
+fn available() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
+    EXTENSIONS.iter().chain(&[("plpgsql", "1.0")])
+}
+
+/// The rows of the function `pg_available_extensions`.
+pub(crate) fn extension_rows(c: &EvalContext) -> Result<Datum, Error> {
+    records(
+        available().map(|&(name, version)| vec![name.into(), version.into(), Datum::Null]).collect(),
+        c.settings,
+    )
+}
+
 pub(crate) fn available_extensions(s: &Source) -> Rows {
-    let rows = EXTENSIONS.iter().chain(&[("plpgsql", "1.0")]).map(|&(name, version)| {
+    let rows = available().map(|&(name, version)| {
         row!(s; name: name, version: version, installed: s.names.snapshot.extensions().any(|e| e.name == name),
             superuser: true, trusted: true, relocatable: name != "plpgsql")
     });

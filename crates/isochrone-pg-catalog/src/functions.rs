@@ -77,6 +77,13 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
         }
         ("pg_collation_actual_version", 1) => crate::collations::actual_version(names, false),
         ("pg_database_collation_actual_version", 1) => crate::collations::actual_version(names, true),
+        ("pg_available_extensions", 0) => found(
+            vec![],
+            Type::Array(&Type::Record),
+            true,
+            false,
+            Arc::new(|_, c| crate::databases::extension_rows(c)),
+        ),
         ("pg_backend_pid", 0) => {
             let shared = shared.clone();
             found(vec![], Int4, false, true, Arc::new(move |_, _| Ok(Datum::Int4(shared.pid))))

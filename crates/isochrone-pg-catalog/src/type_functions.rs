@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::registry::Found;
-use isochrone_plan::bind::types::{INPUT_ERROR_COLUMNS, type_from_text};
-use isochrone_types::containers::record;
+use isochrone_plan::bind::types::type_from_text;
+use isochrone_types::function::sets::records;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, EvalContext, SqlState, Type};
 
@@ -30,11 +30,7 @@ fn error_row(error: Option<Error>, c: &EvalContext) -> Result<Datum, Error> {
     let texts = error.map_or([const { None }; 4], |e| {
         [Some(e.message.clone()), e.detail.clone(), e.hint.clone(), Some(e.sqlstate.code().to_owned())]
     });
-    let fields = INPUT_ERROR_COLUMNS.iter().map(|(name, ty)| ((*name).into(), *ty)).collect();
-    Ok(Datum::array(
-        Type::Record,
-        vec![record::construct(fields, texts.map(Datum::from).into(), c.settings)?],
-    ))
+    records(vec![texts.map(Datum::from).into()], c.settings)
 }
 
 fn base_type(mut ty: Type, names: &Names) -> Type {

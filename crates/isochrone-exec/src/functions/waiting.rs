@@ -43,6 +43,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         WaitingCall::RewriteByRules => return Box::pin(rewrite_by_rules(&args, x)).await,
         WaitingCall::Sequence(name) => return sequence(name, &args, x).await,
         WaitingCall::SequencePosition => return Box::pin(sequence_position(&args, x)).await,
+        WaitingCall::SequenceData => return Box::pin(sequence_data(&args, x)).await,
         WaitingCall::LargeObject(name) => {
             return Box::pin(crate::functions::large_objects::call(name, &args, x)).await;
         }
@@ -106,6 +107,20 @@ async fn sequence_position(args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Er
     let Some((sequence, names)) = sequence.zip(x.catalog.names()) else { return Ok(Datum::Null) };
     let (last, is_called) = Database::of(names).sequences().positions(&[&*sequence]).await?[0];
     Ok(if is_called { Datum::Int8(last) } else { Datum::Null })
+}
+
+/// Its row has NULLs for what is no sequence, or one that the role may not read.
+async fn sequence_data(args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {
+    let (&Datum::Oid(oid), Some(names)) = (&args[0], x.catalog.names()) else { return Ok(Datum::Null) };
+    let row =
+        match x.catalog.sequence(oid).filter(|_| names.snapshot.allows_columns(names.role, oid, "r", &[])) {
+            Some(sequence) => {
+                let (last, is_called) = Database::of(names).sequences().positions(&[&*sequence]).await?[0];
+                vec![Datum::Int8(last), is_called.into()]
+            }
+            None => vec![Datum::Null; 2],
+        };
+    isochrone_types::function::sets::records(vec![row], x.eval.settings)
 }
 
 async fn sequence(function: &str, args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Error> {

@@ -151,11 +151,12 @@ async fn decide<'p>(
     input: Vec<Datum>,
     x: &mut Exec<'_>,
 ) -> Result<Option<Step<'p>>, Error> {
-    if input[p.key_slot].is_null() {
+    if input[p.target_slot].is_null() {
         return decide_unmatched(p, &input, x).await;
     }
     let Some(action) = choose(p.for_target(p.has_source(&input)), &input, x).await? else { return Ok(None) };
-    let key = p.writer.rows.key(&Vec::from_iter(p.slots.iter().map(|s| input[*s].clone())))?;
+    let is_view = p.writer.table.view.is_some();
+    let key = if is_view { Key::new() } else { p.writer.rows.key(&targets::row_of(&p.slots, &input))? };
     Ok(Some(Step::Change(key, input, action)))
 }
 
@@ -207,6 +208,13 @@ async fn change_target<'p>(
     outcome: &mut Outcome,
     x: &mut Exec<'_>,
 ) -> Result<bool, Error> {
+    if p.writer.table.view.is_some() {
+        let (old, mut new) = (targets::row_of(&p.slots, input), new_row(p, action, input, x).await?);
+        if change(p, action, key, &old, new.as_deref_mut(), x).await? {
+            outcome.add(p, input, [Some(&old), new.as_deref()], x).await?;
+        }
+        return Ok(true);
+    }
     if x.has_changed(key)? {
         return Err(affected_twice());
     }
@@ -276,7 +284,9 @@ async fn insert(
         return Ok(false);
     }
     change.check(checks, row, x).await?;
-    insert::insert_row(&p.writer, row, x).await?;
+    if !change.is_of_view() {
+        insert::insert_row(&p.writer, row, x).await?;
+    }
     if x.plan.calls {
         Box::pin(change.after([None, Some(row)], x)).await?;
     }

@@ -131,6 +131,9 @@ impl Binder<'_> {
                 format!("cannot cast type {} to {}", self.type_name(e.ty), self.type_name(ty)),
             ));
         }
+        if self.is_defining() && cast::is_recent(&e.ty, &ty) {
+            self.require_postgres_18("a cast between an integer and bytea")?;
+        }
         // Only a modifier is dropped: the value stays. A cast needs its own type to round or cut.
         if e.ty.same_base(ty) && ty == ty.base() && !matches!(e.kind, Kind::Cast(..)) {
             e.ty = ty;
@@ -161,6 +164,9 @@ impl Binder<'_> {
             _ if super::lookup::follows_path(ty) => self.named_value(s, ty)?,
             _ => text::parse_text(&ty, s, self.settings)?,
         };
+        if isochrone_types::upgrade::is_recent_value(&value) {
+            self.require_postgres_18("this constant")?;
+        }
         self.note_literal(s, &value, ty);
         if is_dated(ty)
             && !ty.is_user_defined()

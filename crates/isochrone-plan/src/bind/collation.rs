@@ -9,11 +9,13 @@ use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::collations::{Collation, applies};
 use isochrone_syntax::ast::{self, Direction};
 use isochrone_syntax::compile;
-use isochrone_types::strings::collation::Order;
-use isochrone_types::{Error, Type, upgrade};
+use isochrone_types::function::array_sort;
+use isochrone_types::strings::collation::{Order, Search};
+use isochrone_types::{Datum, Error, Type, resolve_function, upgrade};
 
 use super::Binder;
 use super::derivation::{Derived, common};
+use super::rows::computed;
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{Aggregate, OutCol, Rel};
 use crate::scalar::collated::{self, Collated, keyed, sort_key};
@@ -154,6 +156,36 @@ impl Binder<'_> {
         }
     }
 
+    /// A built-in function or operator that looks for a text in another, if their collation is nondeterministic.
+    pub(super) fn collated_search(
+        &self,
+        name: &str,
+        args: &[Expr],
+        result: Type,
+    ) -> Result<Option<Expr>, Error> {
+        let Some(search) = Search::named(name).filter(|_| args.iter().take(2).all(|a| a.ty.is_string()))
+        else {
+            return Ok(None);
+        };
+        let Some(Order::Text(collator)) = self.operand_order(Type::Text, Need::Equality)? else {
+            return Ok(None);
+        };
+        self.require_postgres_18("a search under a nondeterministic collation")?;
+        let name = format!("{name} COLLATE \"{}\"", collator.locale());
+        Ok(Some(computed(&name, args.to_vec(), result, move |a, c| search.call(&collator, a, c.settings))))
+    }
+
+    /// `array_sort` of values that have an order.
+    pub(super) fn collated_sort(&mut self, mut args: Vec<Expr>, order: Order) -> Result<Expr, Error> {
+        let ty = resolve_function("array_sort", &Vec::from_iter(args.iter().map(|a| a.ty)))?.result;
+        for flag in &mut args[1..] {
+            *flag = self.coerce(flag.clone(), Type::Bool)?;
+        }
+        Ok(computed(&format!("array_sort {order:?}"), args, ty, move |a, c| {
+            if a.iter().any(Datum::is_null) { Ok(Datum::Null) } else { array_sort(a, Some(&order), c) }
+        }))
+    }
+
     /// Applies the collation to the arguments of a built-in function that compares them.
     pub(super) fn compared_arguments(&self, name: &str, mut args: Vec<Expr>) -> Result<Vec<Expr>, Error> {
         let [Expr { ty, .. }, second, ..] = &args[..] else { return Ok(args) };
@@ -161,9 +193,7 @@ impl Binder<'_> {
             "array_position" | "array_positions" => self.operand_order(*ty, Need::Equality)?,
             "width_bucket" => self.operand_order(*ty, Need::Order)?,
             "array_remove" | "array_replace" => self.require_deterministic(*ty, name).map(|()| None)?,
-            "position" | "strpos" | "replace" | "split_part" | "starts_with" | "string_to_array"
-                if applies(second.ty) =>
-            {
+            "starts_with" if applies(second.ty) => {
                 self.require_deterministic(*ty, "substring searches").map(|()| None)?
             }
             _ => None,

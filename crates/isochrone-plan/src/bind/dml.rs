@@ -488,6 +488,13 @@ impl Binder<'_> {
                 }
                 let e = match bound {
                     Some(e) => self.assign(e, column.declared(), &column.name)?,
+                    // As in PostgreSQL, an UPDATE through a view does not get to the table's default.
+                    None if is_default(value)
+                        && column.generated == Generated::Never
+                        && self.through(table).is_some_and(|view| !view.has_own_default(p)) =>
+                    {
+                        self.assign(Expr::constant(Datum::Null, column.ty), column.declared(), &column.name)?
+                    }
                     None => self.value_or_default(value, table, p)?,
                 };
                 set.push((p, e));
@@ -539,6 +546,21 @@ impl Binder<'_> {
         Ok((table, cols, alias))
     }
 
+    /// All rows of a table, or of a view whose triggers make the change, under these column ids.
+    pub(super) fn target_rows(
+        &mut self,
+        table: &Arc<TableDescriptor>,
+        cols: &[ColId],
+        alias: &Arc<str>,
+    ) -> Result<Rel, Error> {
+        if table.view.is_none() {
+            return Ok(Rel::Table { table: table.clone(), cols: cols.to_vec(), alias: alias.clone() });
+        }
+        let (input, shown) = self.read(table, alias)?;
+        let exprs = cols.iter().zip(shown).map(|(col, shown)| (*col, self.col_expr(shown))).collect();
+        Ok(Rel::Project { input: Box::new(input), exprs })
+    }
+
     fn changed_rows(
         &mut self,
         target: (&Arc<TableDescriptor>, &[ColId], &Arc<str>),
@@ -546,14 +568,7 @@ impl Binder<'_> {
         selection: Option<&ast::Expr>,
     ) -> Result<(Rel, Vec<Expr>), Error> {
         let (table, cols, alias) = target;
-        let mut rel = Rel::Table { table: table.clone(), cols: cols.to_vec(), alias: alias.clone() };
-        if table.view.is_some() {
-            let (input, shown) = self.read(table, alias)?;
-            rel = Rel::Project {
-                input: Box::new(input),
-                exprs: cols.iter().zip(shown).map(|(col, shown)| (*col, self.col_expr(shown))).collect(),
-            };
-        }
+        let mut rel = self.target_rows(table, cols, alias)?;
         let mut entries = self.target_entries(table, cols, alias);
         if !others.is_empty() {
             let (right, more) = self.bind_from(others)?;

@@ -1,5 +1,6 @@
 //! Binding of function calls: special forms, aggregates, sequences, set-returning functions, the registries.
 
+use isochrone_base::version::POSTGRES_18;
 use isochrone_syntax::ast::{self, ExprKind};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, aggregate, function, resolve_function};
@@ -186,6 +187,9 @@ impl Binder<'_> {
 
     /// A call of any built-in function that gives one value for each row.
     pub(super) fn scalar_call(&mut self, name: &str, mut args: Vec<Expr>) -> Result<Expr, Error> {
+        if self.is_defining() {
+            self.check_function_version(name, &Vec::from_iter(args.iter().map(|a| a.ty)))?;
+        }
         match (name, args.len()) {
             ("coalesce" | "greatest" | "least", 1..) => {
                 let ty =
@@ -210,7 +214,9 @@ impl Binder<'_> {
                 }
                 self.call(name, args)
             }
-            ("upper" | "lower" | "initcap", 1) if let Some(letters) = self.letters(args[0].ty) => {
+            ("upper" | "lower" | "initcap" | "casefold", 1)
+                if let Some(letters) = self.letters(args[0].ty) =>
+            {
                 self.change_case(name, letters, args.remove(0))
             }
             ("pg_collation_for", 1) => self.collation_for(args[0].ty),
@@ -218,6 +224,10 @@ impl Binder<'_> {
             ("obj_description", 2) if matches!(&args[1].kind, Kind::Const(of) if of.as_str() == Some("pg_largeobject")) => {
                 self.large_object_comment(args.swap_remove(0))
             }
+            ("array_sort", 1..=3) if let Some(order) = self.operand_order(args[0].ty, Need::Order)? => {
+                self.collated_sort(args, order)
+            }
+            ("jsonb_populate_record_valid", 2) => self.json_record_test(args),
             ("merge_action", 0) => self.merge_action(),
             ("lastval", 0) => Ok(Expr::new(Kind::LastVal, Type::Int8)),
             ("pg_typeof", 1) => Ok(Expr::constant(Datum::Oid(self.declared(&args[0]).oid()), Type::Regtype)),
@@ -289,7 +299,12 @@ impl Binder<'_> {
         if builtin {
             match resolve_function(name, &types) {
                 Ok(mut f) => {
-                    if self.catalog.names().is_some_and(|names| names.snapshot.is_declared_immutable(&f)) {
+                    let is_immutable = |names: &isochrone_catalog::Names| {
+                        names.snapshot.is_declared_immutable(&f)
+                            || function::is_recently_immutable(&f)
+                                && names.db.store().has_version(POSTGRES_18)
+                    };
+                    if self.catalog.names().is_some_and(is_immutable) {
                         f.volatility = function::Volatility::Immutable;
                     }
                     let mut coerced = Vec::with_capacity(args.len());
@@ -297,6 +312,9 @@ impl Binder<'_> {
                         coerced.push(self.coerce(a, *t)?);
                     }
                     let ty = f.result;
+                    if let Some(search) = self.collated_search(name, &coerced, ty)? {
+                        return Ok(search);
+                    }
                     let coerced = self.compared_arguments(name, coerced)?;
                     return Ok(self.make_call(Function::Builtin(f), coerced, ty));
                 }
@@ -469,6 +487,7 @@ impl Binder<'_> {
         let types: Vec<Type> = bound.iter().map(|a| a.ty).collect();
         let spec = aggregate::aggregate(name, &types)?
             .ok_or_else(|| Error::internal(format!("aggregate {name} is not in the registry")))?;
+        self.check_function_version(name, &types)?;
         self.note_aggregate(&call.name, &types);
         self.aggregate_clauses(spec, bound, call)
     }

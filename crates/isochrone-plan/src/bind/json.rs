@@ -47,6 +47,10 @@ pub(super) fn check_fields(found: &Fields, expected: &Fields) -> Result<(), Erro
     Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
 }
 
+fn unknown_fields() -> Error {
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "could not determine row type for the result")
+}
+
 impl Binder<'_> {
     /// The base row and the document.
     pub(super) fn record_arguments(
@@ -89,12 +93,23 @@ impl Binder<'_> {
         self.coerce(row, declared)
     }
 
+    /// `jsonb_populate_record_valid`.
+    pub(super) fn json_record_test(&mut self, args: Vec<Expr>) -> Result<Expr, Error> {
+        let f = RecordFunction { document: Type::Jsonb, has_base: true, many: false };
+        let (base, object) = self.record_arguments(f, args)?;
+        let (ty, fields) = (base.ty, self.fields(&base).ok_or_else(unknown_fields)?);
+        Ok(computed("jsonb_populate_record_valid", vec![base, object], Type::Bool, move |a, c| {
+            match a[1].as_json().map(|json| populate::row(json, ty, &fields, &a[0], c.settings)) {
+                Some(Err(error)) if matches!(&error.sqlstate.code()[..2], "22" | "23") => Ok(false.into()),
+                row => row.transpose().map(|_| true.into()),
+            }
+        }))
+    }
+
     /// A call in an expression.
     pub(super) fn json_record(&mut self, f: RecordFunction, args: Vec<Expr>) -> Result<Expr, Error> {
         let (base, mut object) = self.record_arguments(f, args)?;
-        let fields = self.fields(&base).ok_or_else(|| {
-            Error::new(SqlState::FEATURE_NOT_SUPPORTED, "could not determine row type for the result")
-        })?;
+        let fields = self.fields(&base).ok_or_else(unknown_fields)?;
         if f.many {
             object = self.set_function_value(&format!("{}_array_elements", f.document), vec![object])?;
         }

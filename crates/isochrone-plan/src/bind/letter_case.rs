@@ -60,7 +60,7 @@ impl Binder<'_> {
         is_in_effect.then_some(letters)
     }
 
-    /// `upper`, `lower` or `initcap`.
+    /// `upper`, `lower`, `initcap` or `casefold`.
     pub(super) fn change_case(
         &mut self,
         function: &str,
@@ -70,6 +70,7 @@ impl Binder<'_> {
         let case = match function {
             "upper" => Case::Upper,
             "lower" => Case::Lower,
+            "casefold" => Case::Fold,
             _ => Case::Title,
         };
         Ok(Collated::Case(case, letters).of(self.coerce(text, Type::Text)?, Type::Text))
@@ -108,9 +109,11 @@ impl Binder<'_> {
         op: &'s str,
         text: &mut Expr,
         pattern: &mut Expr,
+        is_quantified: bool,
     ) -> Result<&'s str, Error> {
         match op {
             "~" | "~*" | "!~" | "!~*" => return self.collate_pattern(text.ty, pattern).map(|()| op),
+            "~~" | "!~~" if !is_quantified => return Ok(op),
             "~~" | "!~~" => return self.require_deterministic(Type::Text, "LIKE").map(|()| op),
             "^@" => return self.require_deterministic(Type::Text, "substring searches").map(|()| op),
             "~~*" | "!~~*" if applies(pattern.ty) => self.require_deterministic(Type::Text, "ILIKE")?,

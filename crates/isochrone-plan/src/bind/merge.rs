@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::permissions::denied;
-use isochrone_catalog::routines::Event;
+use isochrone_catalog::routines::{Event, Timing};
 use isochrone_syntax::ast::{self, MergeAction, MergeCase};
 use isochrone_syntax::compile::check_list;
 use isochrone_types::{Error, Type};
@@ -32,6 +32,8 @@ pub struct BoundMerge {
     pub cols: Vec<ColId>,
     /// The rows of the source, each with its target.
     pub rel: Rel,
+    /// A column that is NULL in the rows without a target.
+    pub has_target: ColId,
     /// If there are clauses for targets without a source: a column that is NULL in their rows.
     pub has_source: Option<ColId>,
     /// What makes a row of the table one of the target.
@@ -110,6 +112,20 @@ fn insert_action(insert: BoundInsert) -> Result<BoundMergeAction, Error> {
     Ok(BoundMergeAction::Insert { values, cols: insert.cols, checks: insert.checks })
 }
 
+/// A view whose INSTEAD OF triggers make the changes needs one for each action.
+fn check_triggers(view: &TableDescriptor, clauses: &[ast::MergeClause]) -> Result<(), Error> {
+    let event = |clause: &ast::MergeClause| match clause.action {
+        MergeAction::Nothing => None,
+        MergeAction::Insert { .. } => Some(Event::Insert),
+        MergeAction::Update(_) => Some(Event::Update),
+        MergeAction::Delete => Some(Event::Delete),
+    };
+    if clauses.iter().filter_map(event).all(|event| view.triggers.has(Timing::Instead, event)) {
+        return Ok(());
+    }
+    Err(Error::unsupported("MERGE into a view that has INSTEAD OF triggers for only some of its actions"))
+}
+
 impl Binder<'_> {
     pub(super) fn merge(&mut self, m: &ast::Merge) -> Result<BoundMerge, Error> {
         check_list(m.clauses.len())?;
@@ -118,6 +134,10 @@ impl Binder<'_> {
         if self.through.is_some() || has_case(MergeCase::NotMatchedBySource) || !m.returning.items.is_empty()
         {
             self.require_postgres_18("this form of MERGE")?;
+        }
+        if table.view.is_some() {
+            self.require_postgres_18("MERGE into a view")?;
+            check_triggers(&table, &m.clauses)?;
         }
         let through = self.through.take();
         self.scopes.push(Scope { no_aggregates: Some("MERGE"), ..Scope::default() });
@@ -128,10 +148,7 @@ impl Binder<'_> {
         check_aliases(&target_entries, &source_entries)?;
         let has_source = has_case(MergeCase::NotMatchedBySource).then(|| {
             self.make_nullable(&mut source, &mut source_entries);
-            let (col, mut exprs) = (self.new_col("found", Type::Bool), self.passed_on(&source));
-            exprs.push((col, Expr::bool(true)));
-            source = Rel::Project { input: Box::new(source.take()), exprs };
-            col
+            self.add_marker(&mut source)
         });
         let both = [&source_entries[..], &target_entries].concat();
         self.scope().entries = both.clone();
@@ -167,7 +184,12 @@ impl Binder<'_> {
         entries.push(Entry { visible: false, ..Entry::derived(None, ACTION, action) });
         let mut returning = self.returning(&m.returning, &table, entries)?;
 
-        let mut target = Rel::Table { table: table.clone(), cols: cols.clone(), alias };
+        let mut target = self.target_rows(&table, &cols, &alias)?;
+        let key = table.primary.columns.first().and_then(|(id, _)| table.position(*id));
+        let has_target = match key.filter(|_| table.view.is_none()) {
+            Some(at) => cols[at],
+            None => self.add_marker(&mut target),
+        };
         let mut visible =
             Vec::from_iter((m.target.relation.only && table.is_partitioned()).then(|| Expr::bool(false)));
         let mut is_guarded = subject.is_some();
@@ -196,7 +218,7 @@ impl Binder<'_> {
             (true, Some(_)) => (JoinKind::Full, source, target),
         };
         let rel = Rel::Join { kind, left, right, on: vec![on.clone()] };
-        Ok(BoundMerge { table, cols, rel, has_source, visible, on, clauses, action, returning })
+        Ok(BoundMerge { table, cols, rel, has_target, has_source, visible, on, clauses, action, returning })
     }
 
     fn clause_action(

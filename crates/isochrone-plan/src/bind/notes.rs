@@ -10,13 +10,24 @@ use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_syntax::Span;
 use isochrone_syntax::ast::{self, Ident, ObjectName, TypeName};
 use isochrone_syntax::name::Name;
-use isochrone_types::function::{extension_of_aggregate, extension_of_operator};
+use isochrone_types::function::{self, extension_of_aggregate, extension_of_operator};
 use isochrone_types::{Category, Datum, Error, Type, upgrade};
 
 use super::notation::Notation;
 use super::operands::Operands;
 use super::{Binder, ColumnOrigin, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
+
+/// The functions that nodes of cluster version 3 lack, apart from those that `isochrone_types` has.
+const RECENT_SESSION_FUNCTIONS: [&str; 7] = [
+    "jsonb_populate_record_valid",
+    "pg_available_extensions",
+    "pg_basetype",
+    "pg_get_sequence_data",
+    "pg_input_error_info",
+    "pg_input_is_valid",
+    "to_regtypemod",
+];
 
 /// Each map is keyed by a byte of the text.
 #[derive(Default)]
@@ -151,6 +162,16 @@ impl Binder<'_> {
         match self.catalog.names().filter(|_| self.is_new_text()) {
             Some(names) => upgrade::require(&**names.db.store(), isochrone_base::version::POSTGRES_18, what),
             None => Ok(()),
+        }
+    }
+
+    /// The same for a call of a built-in function.
+    pub(super) fn check_function_version(&self, name: &str, types: &[Type]) -> Result<(), Error> {
+        let is_recent = || RECENT_SESSION_FUNCTIONS.contains(&name) || function::is_recent(name, types);
+        if self.is_new_text() && is_recent() {
+            self.require_postgres_18(&format!("function {name}"))
+        } else {
+            Ok(())
         }
     }
 

@@ -91,7 +91,7 @@ impl Binder<'_> {
         }
         self.qualify_operands(op, &mut [&mut left, &mut right])?;
         self.note_operator(op.span.start, &op.symbol, Some(left.ty), [right.ty]);
-        let symbol = self.collate_match(&op.symbol, &mut left, &mut right)?;
+        let symbol = self.collate_match(&op.symbol, &mut left, &mut right, false)?;
         self.operator(symbol, left, right)
     }
 
@@ -136,6 +136,11 @@ impl Binder<'_> {
         }
         let l = self.coerce(l, f.arg_types[0])?;
         let r = self.coerce(r, f.arg_types[1])?;
+        if matches!(op, "~~" | "!~~")
+            && let Some(search) = self.collated_search(op, &[l.clone(), r.clone()], Type::Bool)?
+        {
+            return Ok(search);
+        }
         let order = self.operator_order(op, [l.ty, r.ty])?;
         let (l, r) = (sort_key(l, order.as_ref()), sort_key(r, order.as_ref()));
         if let Some(c) = Comparison::from_symbol(op)
@@ -262,7 +267,7 @@ impl Binder<'_> {
         };
         let mut pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
         self.note_operator(expr.span.end, symbol, Some(x.ty), [pattern.ty]);
-        let symbol = self.collate_match(symbol, &mut x, &mut pattern)?;
+        let symbol = self.collate_match(symbol, &mut x, &mut pattern, false)?;
         self.implied_operator(expr, symbol, x, pattern)
     }
 
@@ -381,7 +386,7 @@ impl Binder<'_> {
                 None => {
                     self.qualify_operands(op, &mut [&mut l, &mut value])?;
                     self.note_operator(op.span.start, symbol, Some(l.ty), [value.ty]);
-                    let symbol = self.collate_match(symbol, &mut l, &mut value)?;
+                    let symbol = self.collate_match(symbol, &mut l, &mut value, true)?;
                     self.quant_op(symbol, l, value.ty)?
                 }
             };
@@ -415,7 +420,7 @@ impl Binder<'_> {
             r = self.coerce(r, array)?;
         }
         self.note_operator(op.span.start, symbol, Some(l.ty), r.ty.element());
-        let symbol = self.collate_match(symbol, &mut l, &mut r)?;
+        let symbol = self.collate_match(symbol, &mut l, &mut r, true)?;
         let Some(element) = r.ty.element() else {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,

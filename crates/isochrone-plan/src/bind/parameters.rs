@@ -22,7 +22,9 @@ fn listed(function: &str) -> &'static str {
         (_, rest) if rest.starts_with("path_") && !rest.ends_with("_opr") => {
             "target path vars={} silent=false"
         }
+        (_, "strip_nulls") => "target strip_in_arrays",
         ("aclexplode", _) => "acl",
+        ("array_sort", _) => "array descending nulls_first",
         ("make_date", _) => "year month day",
         ("make_interval", _) => "years=0 months=0 weeks=0 days=0 hours=0 mins=0 secs=0",
         ("make_time", _) => "hour min sec",
@@ -37,6 +39,14 @@ fn listed(function: &str) -> &'static str {
         ("pg_replication_slot_advance", _) => "slot_name upto_lsn",
         ("pg_sequence_parameters", _) => "sequence_oid",
         ("pg_terminate_backend", _) => "pid timeout=0",
+        ("random", _) => "min max",
+        ("random_normal", _) => "mean=0 stddev=1",
+        ("regexp_count", _) => "string pattern start flags",
+        ("regexp_instr", _) => "string pattern start N endoption flags subexpr",
+        ("regexp_replace", _) => "string pattern replacement flags",
+        ("regexp_substr", _) => "string pattern start N flags subexpr",
+        _ if function.starts_with("regexp_") => "string pattern flags",
+        ("uuidv7", _) => "shift",
         ("ts_stat", _) => "query weights",
         _ if function.starts_with("pg_logical_slot_") => "slot_name upto_lsn upto_nchanges",
         _ => "",

@@ -72,6 +72,9 @@ impl Binder<'_> {
         self.collations.returned = collations;
         self.scopes.pop();
         let returning = BoundReturning { items: items?, versions };
+        if returning.items.is_empty() {
+            return Err(Error::syntax("RETURNING must have at least one column"));
+        }
         if is_renamed || returning.exprs().any(|e| e.refers_to(&returning.versions)) {
             self.require_postgres_18("RETURNING with OLD or NEW")?;
         }

@@ -148,12 +148,18 @@ impl Binder<'_> {
         if aliases.is_empty() {
             return;
         }
-        let (col, mut exprs) = (self.new_col("found", Type::Bool), self.passed_on(rel));
-        exprs.push((col, Expr::bool(true)));
-        *rel = Rel::Project { input: Box::new(rel.take()), exprs };
+        let col = self.add_marker(rel);
         self.markers.cols.insert(col);
         let marker = |alias| Entry { bare: false, visible: false, ..Entry::derived(Some(alias), "", col) };
         entries.extend(aliases.iter().map(marker));
+    }
+
+    /// Adds a column that is TRUE, unless an outer join makes it NULL.
+    pub(super) fn add_marker(&mut self, rel: &mut Rel) -> ColId {
+        let (col, mut exprs) = (self.new_col("found", Type::Bool), self.passed_on(rel));
+        exprs.push((col, Expr::bool(true)));
+        *rel = Rel::Project { input: Box::new(rel.take()), exprs };
+        col
     }
 
     /// The items of a projection that keeps all columns of its input.
@@ -191,6 +197,7 @@ impl Binder<'_> {
             }
             _ => None,
         };
+        let ty = ty.or_else(|| self.through.as_ref()?.row_type(&entries));
         Some(computed(WHOLE_ROW, columns, ty.unwrap_or(Type::Record), move |a, c| {
             if optional && a.iter().all(Datum::is_null) {
                 return Ok(Datum::Null);

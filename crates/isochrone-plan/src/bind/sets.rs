@@ -9,7 +9,6 @@ use isochrone_types::{Error, SqlState, Type};
 
 use super::Binder;
 use super::from::joined;
-use super::types::INPUT_ERROR_COLUMNS;
 use crate::bind::log_functions::{self, gives_rows};
 use crate::expr::{ColId, Expr, Kind};
 use crate::rel::{JoinKind, Rel, SetCall};
@@ -21,8 +20,23 @@ pub(super) fn gives_set(name: &str) -> bool {
 
 /// The columns of a function whose rows a scalar call of the same name gives, as an array.
 fn computed_columns(name: &str) -> Option<(&'static str, &'static [(&'static str, Type)])> {
-    let all: [(_, &[_]); 2] =
-        [("ts_stat", &statistics::COLUMNS), ("pg_input_error_info", &INPUT_ERROR_COLUMNS)];
+    let all: [(_, &[_]); 4] = [
+        ("ts_stat", &statistics::COLUMNS),
+        (
+            "pg_available_extensions",
+            &[("name", Type::Name), ("default_version", Type::Text), ("comment", Type::Text)],
+        ),
+        ("pg_get_sequence_data", &[("last_value", Type::Int8), ("is_called", Type::Bool)]),
+        (
+            "pg_input_error_info",
+            &[
+                ("message", Type::Text),
+                ("detail", Type::Text),
+                ("hint", Type::Text),
+                ("sql_error_code", Type::Text),
+            ],
+        ),
+    ];
     all.into_iter().find(|known| known.0 == name)
 }
 
@@ -87,7 +101,9 @@ impl Binder<'_> {
             let function = SetFunction::of_records(f.name, f.columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
         }
-        let function = resolve_set_function(name, &args.iter().map(|a| a.ty).collect::<Vec<_>>())?;
+        let types = Vec::from_iter(args.iter().map(|a| a.ty));
+        self.check_function_version(name, &types)?;
+        let function = resolve_set_function(name, &types)?;
         let args = args
             .into_iter()
             .zip(&function.arg_types)

@@ -81,6 +81,9 @@ impl Binder<'_> {
         check_list(call.args.len())?;
         let none = JsonClauses::default();
         let clauses = call.json.as_deref().unwrap_or(&none);
+        if function == JsonFunction::Value && clauses.returning.as_ref().is_some_and(|r| r.format.is_some()) {
+            return Err(Error::syntax("cannot specify FORMAT JSON in RETURNING clause of JSON_VALUE()"));
+        }
         let returning = clauses.returning.as_ref().map(|r| self.json_returning(r)).transpose()?;
         let document = match function {
             JsonFunction::ArrayAggregate | JsonFunction::ObjectAggregate => match &call.over {

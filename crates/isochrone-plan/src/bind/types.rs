@@ -14,10 +14,6 @@ const CHARACTERS_MAX: i64 = 10_485_760;
 /// Longest text that is read as the name of a type while a statement runs.
 const NAME_BYTES_MAX: usize = 64 << 10;
 
-/// The columns of `pg_input_error_info`.
-pub const INPUT_ERROR_COLUMNS: [(&str, Type); 4] =
-    [("message", Type::Text), ("detail", Type::Text), ("hint", Type::Text), ("sql_error_code", Type::Text)];
-
 /// The built-in type a name means; 42704 when there is none, 0A000 for PostgreSQL's types that we lack.
 pub fn data_type(t: &TypeName) -> Result<Type, Error> {
     with_bounds(built_in_element(t)?, t)

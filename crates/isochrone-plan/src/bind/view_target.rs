@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_catalog::bound::Address;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::routines::{Event, Timing};
@@ -92,6 +93,19 @@ impl Through {
                 .find(|n| l.view.columns[*n].default.is_some() && l.position(*n) == Some(position))?;
             Some((l.view.clone(), n))
         })
+    }
+
+    /// Whether the view that is named has such a default.
+    pub fn has_own_default(&self, position: usize) -> bool {
+        self.default_of(position).is_some_and(|(view, _)| view.oid == self.layers[0].view.oid)
+    }
+
+    /// The view's row type, if these are its columns.
+    pub fn row_type(&self, entries: &[&Entry]) -> Option<Type> {
+        let view = &self.layers[0].view;
+        let origins = entries.iter().filter(|e| e.visible).map(|e| e.origin.map(|origin| origin.address));
+        let own = view.columns.iter().map(|c| Some(Address { oid: view.oid, column: c.id }));
+        origins.eq(own).then(|| Type::row_of(view.oid))
     }
 
     /// The position in the table of a column of the view that is written.
@@ -281,13 +295,12 @@ impl Binder<'_> {
         relation: Arc<TableDescriptor>,
         event: Option<Event>,
     ) -> Result<Arc<TableDescriptor>, Error> {
-        // MERGE has no single event.
+        // MERGE has no single event. If it has a trigger for one, it needs one for each of its actions.
         let events =
             event.as_ref().map_or(&[Event::Insert, Event::Update, Event::Delete][..], std::slice::from_ref);
         let instead = |view: &TableDescriptor| events.iter().any(|e| view.triggers.has(Timing::Instead, *e));
         if instead(&relation) {
-            let refusal = || Error::unsupported("MERGE into a view with INSTEAD OF triggers");
-            return event.map(|_| relation).ok_or_else(refusal);
+            return Ok(relation);
         }
         let table = self.target_table(relation)?;
         if self.through.iter().flat_map(|t| &t.layers).any(|l| instead(&l.view)) {

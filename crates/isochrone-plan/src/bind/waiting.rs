@@ -39,6 +39,9 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("nextval", 1) => (WaitingCall::Sequence("nextval"), &[Type::Regclass], Type::Int8),
         ("currval", 1) => (WaitingCall::Sequence("currval"), &[Type::Regclass], Type::Int8),
         ("pg_sequence_last_value", 1) => (WaitingCall::SequencePosition, &[Type::Regclass], Type::Int8),
+        ("pg_get_sequence_data", 1) => {
+            (WaitingCall::SequenceData, &[Type::Regclass], Type::Array(&Type::Record))
+        }
         ("setval", 2 | 3) => {
             (WaitingCall::Sequence("setval"), &[Type::Regclass, Type::Int8, Type::Bool][..args], Type::Int8)
         }

@@ -74,7 +74,11 @@ impl<'b> Root<'b> {
                         Some(BoundMergeAction::Delete) | None => {}
                     }
                 }
-                (&mut m.rel, m.cols.iter().copied().chain(m.has_source).collect(), m.returning.as_mut())
+                (
+                    &mut m.rel,
+                    m.cols.iter().copied().chain(m.has_source).chain([m.has_target]).collect(),
+                    m.returning.as_mut(),
+                )
             }
         };
         exprs.extend(returning.into_iter().flat_map(|r| r.exprs_mut()));

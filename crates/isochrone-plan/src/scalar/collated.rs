@@ -40,6 +40,7 @@ impl Collated {
         match self {
             Collated::Case(Case::Upper, _) => "upper",
             Collated::Case(Case::Lower | Case::Matched, _) => "lower",
+            Collated::Case(Case::Fold, _) => "casefold",
             Collated::Case(Case::Title, _) => "initcap",
             _ => "COLLATE",
         }

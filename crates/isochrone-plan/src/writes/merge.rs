@@ -24,8 +24,8 @@ pub struct MergePlan {
     pub input: Node,
     /// Slots of the target's columns in the input.
     pub slots: Vec<usize>,
-    /// That of a column of its primary key, which is NULL where there is no target.
-    pub key_slot: usize,
+    /// That of a column which is NULL where there is no target.
+    pub target_slot: usize,
     /// That of a column which is NULL where there is no source, if that can be.
     pub source_slot: Option<usize>,
     /// Whether a row that has changed meanwhile is still one of the target.
@@ -122,7 +122,6 @@ impl Planner<'_, '_> {
         let input = self.plan_whole(m.rel)?;
         self.link(&mut writer, &changes)?;
         let slots = m.cols.iter().map(|c| slot(&input.cols, *c)).collect::<Result<Vec<_>, _>>()?;
-        let key = m.table.primary.columns.first().and_then(|(id, _)| m.table.position(*id));
         let mut clauses = |clauses: Vec<BoundMergeClause>| -> Result<Vec<MergeClause>, Error> {
             clauses
                 .into_iter()
@@ -138,7 +137,7 @@ impl Planner<'_, '_> {
             source_slot: m.has_source.map(|col| slot(&input.cols, col)).transpose()?,
             visible: self.row_filter(m.visible, &input.cols)?,
             on: self.row_filter(vec![m.on], &input.cols)?,
-            key_slot: slots[key.ok_or_else(|| Error::internal("a key column is missing"))?],
+            target_slot: slot(&input.cols, m.has_target)?,
             set: set.into_iter().collect(),
             writer,
             input,

@@ -4,8 +4,8 @@ use std::fmt::{self, Display, Formatter, from_fn};
 
 use super::{clause, commas, either, enclosed, json, separated, when};
 use crate::ast::{
-    Argument, Call, Direction, Exclusion, Expr, ExprKind, FORMAT_JSON, Frame, FrameBound, IsTest, Literal,
-    Operator, Over, Precedence, SortKey, Step, Window,
+    Argument, Call, Direction, Exclusion, Expr, ExprKind, FORMAT_JSON, Frame, FrameBound, IsTest, JsonKind,
+    Literal, Operator, Over, Precedence, SortKey, Step, Window,
 };
 use crate::spellings::{EXCLUSIONS, FRAME_UNITS, IS_TESTS, JSON_KINDS, LIKE_KINDS, TRIM_SIDES, spelling};
 use crate::{compile, quote_ident, quote_literal, quoted};
@@ -106,13 +106,8 @@ impl Display for Expr {
             ExprKind::Or(items) => separated(items.iter().map(|item| above(level, item)), " OR ").fmt(f),
             ExprKind::Not(operand) => write!(f, "NOT {}", above(Precedence::And, operand)),
             ExprKind::Is { expr, negated, test: IsTest::Json { kind, has_unique_keys } } => {
-                write!(
-                    f,
-                    "{} IS {}JSON {}",
-                    left_of(level, expr),
-                    not(negated),
-                    spelling(&JSON_KINDS, *kind)
-                )?;
+                let kind = (*kind != JsonKind::Value).then(|| spelling(&JSON_KINDS, *kind));
+                write!(f, "{} IS {}JSON{}", left_of(level, expr), not(negated), clause(" ", kind))?;
                 f.write_str(when(*has_unique_keys, " WITH UNIQUE KEYS"))
             }
             ExprKind::Is { expr, negated, test } => {

@@ -30,6 +30,15 @@ pub struct SetFunction {
     packed: Option<crate::containers::record::Fields>,
 }
 
+/// The argument of a function of [`SetFunction::of_records`] that has these rows.
+pub fn records(rows: Vec<Vec<Datum>>, settings: &crate::Settings) -> Result<Datum> {
+    let record = |row: Vec<Datum>| {
+        let fields = row.iter().map(|value| ("".into(), value.natural_type())).collect();
+        crate::containers::record::construct(fields, row, settings)
+    };
+    Ok(Datum::array(Type::Record, rows.into_iter().map(record).collect::<Result<_>>()?))
+}
+
 impl SetFunction {
     /// One that has a syntax of its own, and so is in no table.
     pub(super) fn new(

@@ -5,7 +5,7 @@
 use isochrone_syntax::ast::{self, ExprKind, JsonBehavior, JsonClauses, JsonFunction, JsonWrapper};
 use isochrone_types::function::sql_json::query::{self, Fallback, Form};
 use isochrone_types::text::parse_text;
-use isochrone_types::{CastContext, Datum, Error, Packed, SqlState, Type, Volatility};
+use isochrone_types::{CastContext, Category, Datum, Error, Packed, SqlState, Type, Volatility};
 
 use super::{is_string, mismatch, volatility_of};
 use crate::bind::Binder;
@@ -59,12 +59,8 @@ fn check_behavior(
 }
 
 fn form_of(function: JsonFunction, clauses: &JsonClauses) -> Result<Form, Error> {
-    let has_format = clauses.returning.as_ref().is_some_and(|returning| returning.format.is_some());
     Ok(match (function, clauses.wrapper, clauses.omits_quotes) {
         (JsonFunction::Exists, ..) => Form::Exists,
-        (JsonFunction::Value, ..) if has_format => {
-            return Err(Error::syntax("cannot specify FORMAT JSON in RETURNING clause of JSON_VALUE()"));
-        }
         (JsonFunction::Value, ..) => Form::Value,
         (_, None | Some(JsonWrapper::Without), Some(true)) => Form::QueryWithoutQuotes,
         (_, None | Some(JsonWrapper::Without), _) => Form::Query,
@@ -174,7 +170,9 @@ impl Binder<'_> {
 
     fn json_default(&mut self, written: &ast::Expr, ty: Type) -> Result<Expr, Error> {
         let value = self.expr(written)?;
-        if matches!(value.kind, Kind::Col(_) | Kind::Sub(_)) || matches!(written.kind, ExprKind::Case { .. })
+        if matches!(value.kind, Kind::Col(_))
+            || value.any(&|e| matches!(e.kind, Kind::Sub(_)))
+            || matches!(written.kind, ExprKind::Case { .. })
         {
             return Err(mismatch(
                 "can only specify a constant, non-aggregate function, or operator expression for DEFAULT",
@@ -185,7 +183,8 @@ impl Binder<'_> {
             return Err(Error::unsupported("a volatile DEFAULT in SQL/JSON"));
         }
         let (from, to) = (self.type_name(value.ty), self.type_name(ty));
-        let context = if is_string(ty) { CastContext::Assignment } else { CastContext::Explicit };
+        let has_length = is_string(ty) || ty.category() == Category::BitString;
+        let context = if has_length { CastContext::Assignment } else { CastContext::Explicit };
         self.cast_to(value, ty, context).map_err(|error| match error.sqlstate {
             SqlState::CANNOT_COERCE => {
                 Error::new(error.sqlstate, format!("cannot cast behavior expression of type {from} to {to}"))

@@ -1,6 +1,6 @@
 //! `JSON_EXISTS`, `JSON_VALUE` and `JSON_QUERY`: what a path finds, as a value of some type.
 //!
-//! Failure: ON ERROR catches the errors of the data (classes 22 and 23), and no others.
+//! Failure: ON ERROR catches the errors of the data (classes 22 and 23, and the syntax of a value), and no others.
 
 use crate::containers::json::binary::Jsonb;
 use crate::containers::json::path::eval::{Item, Variables};
@@ -74,7 +74,7 @@ pub(super) fn find(
 }
 
 fn is_of_data(error: &Error) -> bool {
-    ["22", "23"].iter().any(|class| error.sqlstate.code().starts_with(class))
+    ["22", "23", "42601"].iter().any(|class| error.sqlstate.code().starts_with(class))
 }
 
 /// The arguments are the document, the path, the [`variables`], the [`options`], and then a [`Fallback`] with
@@ -140,7 +140,7 @@ impl Query<'_> {
             }
             (Fallback::Item, Datum::Jsonb(json)) => (self.converted(json), "EMPTY OBJECT"),
             (Fallback::Item, _) => (self.checked(Datum::Null), "NULL"),
-            (Fallback::Value, _) => return self.checked(value.clone()),
+            (Fallback::Value, _) => (self.checked(value.clone()), "DEFAULT"),
         };
         result.map_err(|cause| match is_of_data(&cause) {
             true => {

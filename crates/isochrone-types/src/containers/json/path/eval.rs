@@ -136,7 +136,8 @@ impl<'a> Scope<'a> {
             Variables::Row(fields, values) => fields.iter().position(|f| *f.0 == *name).map(|at| &values[at]),
         };
         let Some(value) = value else { return Ok(None) };
-        let (ty, mut text) = (value.natural_type(), Text::new(self.context.settings));
+        let settings = Settings { time_zone: crate::TimeZone::utc(), ..self.context.settings.clone() };
+        let (ty, mut text) = (value.natural_type(), Text::new(&settings));
         write::value(value, ty, ",", &mut text)?;
         let moment = (ty.category() == crate::Category::DateTime).then(|| value.clone());
         Ok(write::finish(text, true)?.as_json().map(|json| Item { moment, ..Item::of(json) }))
