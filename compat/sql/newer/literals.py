@@ -11,7 +11,7 @@ def number(rng: Random) -> str:
     value = rng.choice([rng.randrange(300), 2 ** rng.choice([15, 31, 63, 70]) - rng.randrange(2)])
     prefix, digits = rng.choice([("0x", "x"), ("0X", "X"), ("0o", "o"), ("0b", "b"), ("", "d")])
     text = prefix + format(value, rng.choice(["", "_"]) + digits)
-    wrong = [text + "_", "0x", "0b2", "0o8", "1__0", "1_.5"]
+    wrong = ["0x1_", "0x", "0b2", "0o8", "1__0", "1_.5"]
     return rng.choice([text] * 30 + ["-" + text] * 10 + ["1_000.000_1", "1_0e1_0", "0x_F", *wrong])
 
 

@@ -269,8 +269,13 @@ pub(crate) async fn truncate(ctx: &mut DdlContext<'_>, truncate: &Truncate) -> R
     while let Some(oid) = todo.pop_first() {
         let table = ctx.lock_table(oid).await?;
         ctx.state.deferred.refuse("TRUNCATE", &table, false)?;
-        for (child, _) in
-            ctx.catalog().referring_to_rows(&table).into_iter().filter(|(child, _)| going.insert(child.oid))
+        // A subscription checks no foreign keys, and the other tables may come by another one.
+        let is_checked = !ctx.query.is_applying;
+        for (child, _) in ctx
+            .catalog()
+            .referring_to_rows(&table)
+            .into_iter()
+            .filter(|(child, _)| is_checked && going.insert(child.oid))
         {
             if !truncate.cascade {
                 return Err(Error::new(

@@ -109,7 +109,7 @@ impl Binder<'_> {
         &mut self,
         name: &ast::ObjectName,
         aliased: bool,
-        event: Option<Event>,
+        events: &[Event],
     ) -> Result<Arc<TableDescriptor>, Error> {
         let (table, source) = self.present_name(name.parts.clone())?;
         self.note_place(name, aliased)?;
@@ -119,7 +119,7 @@ impl Binder<'_> {
             Some(Relation::Table(t)) => {
                 let t = self.with_stamp(t);
                 self.note(name.span, Binding::Object(t.oid));
-                self.target_for(t, event)
+                self.target_for(t, events)
             }
             Some(_) if self.catalog.oid(&table).is_ok_and(|oid| self.catalog.sequence(oid).is_some()) => {
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot change sequence \"{table}\"")))
@@ -171,7 +171,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn insert(&mut self, i: &ast::Insert) -> Result<BoundInsert, Error> {
-        let (mut table, mut cols, alias) = self.changed(&i.target, Some(Event::Insert))?;
+        let (mut table, mut cols, alias) = self.changed(&i.target, Event::Insert)?;
         let may_be_of_dump = table.partition_of().is_some()
             && self.through.is_none()
             && !self.catalog.is_applying()
@@ -533,13 +533,22 @@ impl Binder<'_> {
     }
 
     /// The table to change, its columns and its alias.
-    pub(super) fn changed(&mut self, t: &ast::Target, event: Option<Event>) -> Result<Target, Error> {
-        let table = self.target(&t.relation.name, t.alias.is_some(), event)?;
+    pub(super) fn changed(&mut self, t: &ast::Target, event: Event) -> Result<Target, Error> {
+        self.changed_by(t, &[event], false)
+    }
+
+    /// The same for a statement that may do several things.
+    pub(super) fn changed_by(
+        &mut self,
+        t: &ast::Target,
+        events: &[Event],
+        is_merge: bool,
+    ) -> Result<Target, Error> {
+        let table = self.target(&t.relation.name, t.alias.is_some(), events)?;
         // New rows are routed to partitions even under ONLY, and never to the children of INHERITS.
-        let has_members = match event {
-            Some(Event::Insert) | None if table.is_partitioned() => true,
-            _ => event != Some(Event::Insert) && !t.relation.only && self.through(&table).is_none(),
-        };
+        let is_insert = !is_merge && events == [Event::Insert];
+        let has_members = (is_insert || is_merge) && table.is_partitioned()
+            || !is_insert && !t.relation.only && self.through(&table).is_none();
         let table = if has_members { self.with_members(table) } else { table };
         let cols = self.table_cols(&table);
         let alias = t.alias.as_deref().map_or_else(|| self.target_name(&table), Arc::from);
@@ -593,7 +602,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn update(&mut self, u: &ast::Update) -> Result<BoundUpdate, Error> {
-        let (table, cols, alias) = self.changed(&u.target, Some(Event::Update))?;
+        let (table, cols, alias) = self.changed(&u.target, Event::Update)?;
         self.scopes.push(Scope { no_aggregates: Some("UPDATE"), ..Scope::default() });
         let result = self.changed_rows((&table, &cols, &alias), &u.from, u.filter.as_ref()).and_then(
             |(rel, predicates)| {
@@ -610,7 +619,7 @@ impl Binder<'_> {
     }
 
     pub(super) fn delete(&mut self, d: &ast::Delete) -> Result<BoundDelete, Error> {
-        let (table, cols, alias) = self.changed(&d.target, Some(Event::Delete))?;
+        let (table, cols, alias) = self.changed(&d.target, Event::Delete)?;
         self.scopes.push(Scope { no_aggregates: Some("DELETE"), ..Scope::default() });
         let result = self.changed_rows((&table, &cols, &alias), &d.using, d.filter.as_ref()).and_then(
             |(rel, predicates)| {

@@ -112,24 +112,20 @@ fn insert_action(insert: BoundInsert) -> Result<BoundMergeAction, Error> {
     Ok(BoundMergeAction::Insert { values, cols: insert.cols, checks: insert.checks })
 }
 
-/// A view whose INSTEAD OF triggers make the changes needs one for each action.
-fn check_triggers(view: &TableDescriptor, clauses: &[ast::MergeClause]) -> Result<(), Error> {
-    let event = |clause: &ast::MergeClause| match clause.action {
+fn event_of(clause: &ast::MergeClause) -> Option<Event> {
+    match clause.action {
         MergeAction::Nothing => None,
         MergeAction::Insert { .. } => Some(Event::Insert),
         MergeAction::Update(_) => Some(Event::Update),
         MergeAction::Delete => Some(Event::Delete),
-    };
-    if clauses.iter().filter_map(event).all(|event| view.triggers.has(Timing::Instead, event)) {
-        return Ok(());
     }
-    Err(Error::unsupported("MERGE into a view that has INSTEAD OF triggers for only some of its actions"))
 }
 
 impl Binder<'_> {
     pub(super) fn merge(&mut self, m: &ast::Merge) -> Result<BoundMerge, Error> {
         check_list(m.clauses.len())?;
-        let (table, cols, alias) = self.changed(&m.target, None)?;
+        let events = Vec::from_iter(m.clauses.iter().filter_map(event_of));
+        let (table, cols, alias) = self.changed_by(&m.target, &events, true)?;
         let has_case = |case| m.clauses.iter().any(|clause| clause.case == case);
         if self.through.is_some() || has_case(MergeCase::NotMatchedBySource) || !m.returning.items.is_empty()
         {
@@ -137,7 +133,11 @@ impl Binder<'_> {
         }
         if table.view.is_some() {
             self.require_postgres_18("MERGE into a view")?;
-            check_triggers(&table, &m.clauses)?;
+            if !events.iter().all(|event| table.triggers.has(Timing::Instead, *event)) {
+                return Err(Error::unsupported(
+                    "MERGE into a view with INSTEAD OF triggers for only some actions",
+                ));
+            }
         }
         let through = self.through.take();
         self.scopes.push(Scope { no_aggregates: Some("MERGE"), ..Scope::default() });
@@ -251,7 +251,7 @@ impl Binder<'_> {
                 };
                 let through = self.through.take();
                 let bound = self.change(|b| {
-                    let (table, cols, alias) = b.changed(&m.target, Some(Event::Insert))?;
+                    let (table, cols, alias) = b.changed(&m.target, Event::Insert)?;
                     if !m.returning.items.is_empty() {
                         // A row that is returned must pass the policies of SELECT.
                         b.target_entries(&table, &cols, &alias)

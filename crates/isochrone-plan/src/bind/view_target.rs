@@ -293,11 +293,8 @@ impl Binder<'_> {
     pub(super) fn target_for(
         &mut self,
         relation: Arc<TableDescriptor>,
-        event: Option<Event>,
+        events: &[Event],
     ) -> Result<Arc<TableDescriptor>, Error> {
-        // MERGE has no single event. If it has a trigger for one, it needs one for each of its actions.
-        let events =
-            event.as_ref().map_or(&[Event::Insert, Event::Update, Event::Delete][..], std::slice::from_ref);
         let instead = |view: &TableDescriptor| events.iter().any(|e| view.triggers.has(Timing::Instead, *e));
         if instead(&relation) {
             return Ok(relation);

@@ -23,6 +23,7 @@ mod defaults;
 mod defined_objects;
 mod definitions;
 mod depth;
+mod dialects;
 mod dropped_keys;
 mod foreign_keys;
 mod gateways;

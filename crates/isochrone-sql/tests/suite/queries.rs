@@ -54,6 +54,21 @@ async fn a_join_runs_only_the_subqueries_that_its_condition_reaches() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn sql_json_takes_no_name_from_users() {
+    as_recorded("sql_json").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_return_their_old_and_new_rows() {
+    as_recorded("returned_rows").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn routines_use_the_rows_of_system_tables() {
+    as_recorded("system_rows").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_guard_works_wherever_it_is_written() {
     as_recorded("guards").await;
 }

@@ -1,4 +1,4 @@
-//! `--default-isolation` on `start` and `init`.
+//! `--default-isolation` and `--postgres` on `start` and `init`.
 
 use tokio_postgres::Client;
 
@@ -47,4 +47,22 @@ async fn init_sets_the_level_of_every_node() {
     let refused = init();
     assert!(!refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("has no effect"));
     assert_eq!(show(&cluster.connect(1).await, "transaction_isolation").await, "repeatable read");
+}
+
+#[tokio::test]
+async fn postgres_18_brings_its_level_and_stays_over_restarts() {
+    let dir = tempfile::tempdir().unwrap();
+    for (flags, version, level) in [
+        (&["--postgres", "18"][..], "180000", "read committed"),
+        (&[], "180000", "read committed"),
+        (&["--postgres", "15"], "150000", "serializable"),
+        (&["--postgres", "18", "--default-isolation", "serializable"], "180000", "serializable"),
+    ] {
+        let server = Server::start_with(dir.path(), flags);
+        let client = server.connect().await;
+        assert_eq!(show(&client, "server_version_num").await, version, "{flags:?}");
+        assert_eq!(show(&client, "transaction_isolation").await, level, "{flags:?}");
+        assert_eq!(show(&client, "CLUSTER SETTING default_transaction_isolation").await, level);
+        server.kill();
+    }
 }

@@ -1,0 +1,76 @@
+//! `postgres_version`, and what PostgreSQL 16 to 18 added in a cluster that is being upgraded.
+
+use super::*;
+
+const SHOWN: &str = "select current_setting('server_version_num'), substr(version(), 12, 2), \
+    current_setting('transaction_isolation'), pg_typeof(attndims), attstattarget \
+    from pg_attribute where attrelid = 'pg_class'::regclass and attnum = 1";
+const AS_15: &str = "150000|15|serializable|integer|-1";
+const AS_18: &str = "180000|18|read committed|smallint|∅";
+
+async fn shown(db: &Arc<Frontend>, database: &str) -> String {
+    Client::login(db, "root", database).await.rows(SHOWN).await.remove(0)
+}
+
+#[tokio::test]
+async fn a_database_overrides_the_version_of_the_cluster() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create database old").await;
+    c.ok("alter database old set postgres_version = 15").await;
+    assert_eq!(shown(&db, "isochrone").await, AS_15);
+    c.ok("set cluster setting postgres_version = '18'").await;
+    assert_eq!([shown(&db, "isochrone").await, shown(&db, "old").await], [AS_18, AS_15]);
+    assert_eq!(c.rows(SHOWN).await, [AS_15]);
+    assert!(c.run("set postgres_version = 18").await.contains("55P02"));
+    assert!(c.run("set cluster setting postgres_version = '17'").await.contains("22023"));
+    c.ok("set cluster setting default_transaction_isolation = 'serializable'").await;
+    assert_eq!(shown(&db, "isochrone").await, AS_18.replace("read committed", "serializable"));
+}
+
+#[tokio::test]
+async fn a_view_keeps_the_system_tables_that_it_was_made_with() {
+    let db = database();
+    let view = |name| format!("create view {name} as select * from pg_database where datname = 'isochrone'");
+    let mut earlier = Client::new(&db).await;
+    earlier.ok(&view("of_15")).await;
+    earlier.ok("alter database isochrone set postgres_version = 18").await;
+    let mut later = Client::new(&db).await;
+    later.ok(&view("of_18")).await;
+    for c in [&mut earlier, &mut later] {
+        assert_eq!(
+            c.rows("select a.daticulocale, b.datlocale, b.dathasloginevt from of_15 a, of_18 b").await,
+            ["∅|∅|f"]
+        );
+    }
+    assert!(later.run("select daticulocale from pg_database").await.contains("42703"));
+}
+
+#[tokio::test]
+async fn nothing_new_is_stored_until_the_upgrade_is_finished() {
+    let store = TestStore::upgrading(1).remove(0);
+    let mut c = Client::new(&database_on(store.clone())).await;
+    c.ok("create table t (id int primary key, j text, i interval)").await;
+    c.ok("select json_value('1', '$'), uuidv7(), interval 'infinity'; update t set id = 1 returning old.id")
+        .await;
+    let stored = [
+        "alter database isochrone set postgres_version = 18",
+        "alter table t add check (j is json)",
+        "create view a as select json_array(1)",
+        "create view b as select * from json_table('1', '$' columns (a int))",
+        "create view c as select any_value(id) from t",
+        "create view d as select pg_input_is_valid(j, 'int') from t",
+        "create view e as select id::bytea from t",
+        "alter table t alter j set default uuidv7()",
+        "create function f() returns int begin atomic update t set id = 1 returning old.id; end",
+        "create function g(r pg_class) returns int language sql as 'select 1'",
+        "insert into t values (1, '1', 'infinity')",
+    ];
+    for statement in stored {
+        assert!(c.run(statement).await.contains("55000"), "{statement}");
+    }
+    store.finish_upgrade();
+    for statement in stored {
+        c.ok(statement).await;
+    }
+}
