@@ -4,7 +4,6 @@ mod catalog;
 pub(crate) mod connection;
 mod input;
 mod progress;
-mod tls;
 
 use std::io::{ErrorKind, IsTerminal, Read, Write};
 use std::path::PathBuf;
@@ -45,7 +44,7 @@ async fn run_command(args: SqlArgs) -> Result<i32> {
     let connection = match Connection::open(&args.url).await {
         Ok(connection) => connection,
         Err(error) => {
-            eprintln!("cannot connect to {}: {error:#}", tls::without_password(&args.url));
+            eprintln!("cannot connect to {}: {error:#}", connection::without_password(&args.url));
             if error.downcast_ref().map(std::io::Error::kind) == Some(ErrorKind::ConnectionRefused) {
                 eprintln!("Is a server running there? Start one with: isochrone start --data DIR");
             }

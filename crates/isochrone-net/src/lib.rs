@@ -47,6 +47,7 @@ mod movable;
 mod once;
 pub mod seal;
 mod security;
+pub mod sslmode;
 mod stream;
 pub mod tls;
 mod transport;

@@ -7,13 +7,18 @@ use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 
 use anyhow::Result;
+use isochrone_net::sslmode::Tls;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_postgres::config::Host;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls};
 
-use super::tls::Tls;
+/// For messages.
+pub(super) fn without_password(url: &str) -> &str {
+    let in_front = url.split_once('@').is_some_and(|(user, _)| user.matches(':').count() > 1);
+    if in_front || url.contains("password") { "the server" } else { url }
+}
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}

@@ -1,16 +1,18 @@
-//! The shell's TLS: libpq's `sslmode`, `sslrootcert`, `sslcert` and `sslkey`, from the URL or the environment.
+//! TLS for the tools that are SQL clients: libpq's `sslmode`, `sslrootcert`, `sslcert` and `sslkey`, from the
+//! URL or the environment.
 //!
 //! Missing: channel binding, quoted or escaped file names, and libpq's files in the home directory.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail, ensure};
-use isochrone_net::tls::{self, Connector, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-pub(super) struct Tls {
+use crate::tls::{self, Connector, Socket};
+
+/// How a client encrypts its connections to one SQL server.
+pub struct Tls {
     connector: Option<Connector>,
     required: bool,
 }
@@ -24,31 +26,38 @@ fn take(url: &mut String, name: &str) -> Option<String> {
     Some(url.drain(start..end).as_str()[key.len()..].trim_end_matches(separator).to_owned())
 }
 
-/// For messages.
-pub(super) fn without_password(url: &str) -> &str {
-    let in_front = url.split_once('@').is_some_and(|(user, _)| user.matches(':').count() > 1);
-    if in_front || url.contains("password") { "the server" } else { url }
+fn invalid<T>(message: impl Into<String>) -> io::Result<T> {
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message.into()))
 }
 
 impl Tls {
     /// Takes its parameters out of the URL.
-    pub fn of(url: &mut String) -> Result<Tls> {
+    pub fn of(url: &mut String) -> io::Result<Tls> {
         let [mode, ca, certificate, key] = ["sslmode", "sslrootcert", "sslcert", "sslkey"]
             .map(|name| take(url, name).or_else(|| std::env::var(format!("PG{}", name.to_uppercase())).ok()));
-        ensure!(!url.contains("sslmode"), "write sslmode=VALUE once, without blanks");
+        if url.contains("sslmode") {
+            return invalid("write sslmode=VALUE once, without blanks");
+        }
         let mode = mode.as_deref().unwrap_or("prefer");
         match mode {
             "disable" => return Ok(Tls { connector: None, required: false }),
             "prefer" | "require" => {}
-            "verify-ca" | "verify-full" => ensure!(ca.is_some(), "sslmode={mode} needs sslrootcert"),
-            _ => bail!("sslmode={mode}: expected disable, prefer, require, verify-ca or verify-full"),
+            "verify-ca" | "verify-full" if ca.is_some() => {}
+            "verify-ca" | "verify-full" => return invalid(format!("sslmode={mode} needs sslrootcert")),
+            _ => {
+                let expected = "disable, prefer, require, verify-ca or verify-full";
+                return invalid(format!("sslmode={mode}: expected {expected}"));
+            }
         }
-        ensure!(certificate.is_some() == key.is_some(), "sslcert and sslkey go together");
+        if certificate.is_some() != key.is_some() {
+            return invalid("sslcert and sslkey go together");
+        }
         let own = certificate.zip(key).map(|(certificate, key)| [certificate, key].map(PathBuf::from));
         let connector = Connector::new(ca.as_deref().map(Path::new), mode == "verify-full", own)?;
         Ok(Tls { connector: Some(connector), required: mode != "prefer" })
     }
 
+    /// Connects, and negotiates TLS as the mode says.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Socket> {
         let dial =
             async || TcpStream::connect((host, port)).await.and_then(|s| s.set_nodelay(true).map(|()| s));
