@@ -5,16 +5,23 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::tls::{self, Connector, Socket};
 
+const PARAMETERS: [&str; 4] = ["sslmode", "sslrootcert", "sslcert", "sslkey"];
+/// A silent server is probed this often, so that a client does not wait for ever for one that has vanished.
+const PROBE_AFTER: Duration = Duration::from_secs(10);
+
 /// How a client encrypts its connections to one SQL server.
 pub struct Tls {
     connector: Option<Connector>,
     required: bool,
+    parameters: Vec<(&'static str, String)>,
 }
 
 /// Takes a parameter out of a URL or a list of `name=value`.
@@ -33,14 +40,17 @@ fn invalid<T>(message: impl Into<String>) -> io::Result<T> {
 impl Tls {
     /// Takes its parameters out of the URL.
     pub fn of(url: &mut String) -> io::Result<Tls> {
-        let [mode, ca, certificate, key] = ["sslmode", "sslrootcert", "sslcert", "sslkey"]
+        let values = PARAMETERS
             .map(|name| take(url, name).or_else(|| std::env::var(format!("PG{}", name.to_uppercase())).ok()));
+        let given = PARAMETERS.into_iter().zip(values.clone());
+        let parameters = given.filter_map(|(name, value)| Some((name, value?))).collect();
+        let [mode, ca, certificate, key] = values;
         if url.contains("sslmode") {
             return invalid("write sslmode=VALUE once, without blanks");
         }
         let mode = mode.as_deref().unwrap_or("prefer");
         match mode {
-            "disable" => return Ok(Tls { connector: None, required: false }),
+            "disable" => return Ok(Tls { connector: None, required: false, parameters }),
             "prefer" | "require" => {}
             "verify-ca" | "verify-full" if ca.is_some() => {}
             "verify-ca" | "verify-full" => return invalid(format!("sslmode={mode} needs sslrootcert")),
@@ -54,13 +64,22 @@ impl Tls {
         }
         let own = certificate.zip(key).map(|(certificate, key)| [certificate, key].map(PathBuf::from));
         let connector = Connector::new(ca.as_deref().map(Path::new), mode == "verify-full", own)?;
-        Ok(Tls { connector: Some(connector), required: mode != "prefer" })
+        Ok(Tls { connector: Some(connector), required: mode != "prefer", parameters })
+    }
+
+    /// The parameters that were given, for another client of the same server.
+    pub fn parameters(&self) -> &[(&'static str, String)] {
+        &self.parameters
     }
 
     /// Connects, and negotiates TLS as the mode says.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<Socket> {
-        let dial =
-            async || TcpStream::connect((host, port)).await.and_then(|s| s.set_nodelay(true).map(|()| s));
+        let dial = async || {
+            let stream = TcpStream::connect((host, port)).await?;
+            let keepalive = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_AFTER);
+            SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+            stream.set_nodelay(true).map(|()| stream)
+        };
         let mut stream = dial().await?;
         let Some(connector) = &self.connector else { return Ok(tls::plain(stream)) };
         stream.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).await?;
