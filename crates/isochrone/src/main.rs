@@ -49,6 +49,8 @@ enum Command {
     Recover(placement::RecoverArgs),
     Doctor(doctor::DoctorArgs),
     Upgrade(upgrade::UpgradeArgs),
+    #[command(subcommand)]
+    Migrate(isochrone_migrate::Command),
     Demo(demo::DemoArgs),
     /// An SQL shell.
     Sql(sql::SqlArgs),
@@ -245,6 +247,9 @@ fn run(command: Command) -> anyhow::Result<i32> {
         Command::Recover(args) => current_thread()?.block_on(placement::recover(args)),
         Command::Doctor(args) => current_thread()?.block_on(doctor::run(args)),
         Command::Upgrade(args) => current_thread()?.block_on(upgrade::run(args)),
+        Command::Migrate(command) => {
+            current_thread()?.block_on(isochrone_migrate::run(command, |line| println!("{line}")))
+        }
         Command::Demo(args) => current_thread()?.block_on(demo::run(args)),
         Command::Sql(args) => current_thread()?.block_on(sql::run(args)),
         Command::Log(args) => current_thread()?.block_on(isochrone_cli::log::run(args)),

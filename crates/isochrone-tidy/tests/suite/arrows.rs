@@ -55,10 +55,11 @@ const ARROWS: &[(&str, &str)] = &[
      "host node api base env clock net storage consensus placement kv types auth sql pgwire syntax \
       sched log catalog gateway changes backup etcd kafka"),
     ("cli", "api base env net wal shard syntax"),
+    ("migrate", "net"),
     ("sim", "base env check clock net wal lsm storage consensus placement shard kv txn types sql node pgwire \
              log topics catalog gateway changes etcd sequencer exec ddl"),
     ("embedded", "base kv syntax pgwire changes types host sql"),
-    ("isochrone", "base env node host server cli sim embedded"),
+    ("isochrone", "base env node host server cli migrate sim embedded"),
 ];
 
 /// Crates of others that stop at one crate of ours.

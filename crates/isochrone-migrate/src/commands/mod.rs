@@ -1,0 +1,7 @@
+//! One module for each subcommand.
+
+pub mod abort;
+pub mod check;
+pub mod finish;
+pub mod start;
+pub mod status;

@@ -1,0 +1,299 @@
+//! What a migration needs of the two servers, and which objects it cannot copy. Everything here only reads.
+
+use anyhow::Result;
+use tokio_postgres::error::SqlState;
+
+use crate::connection::{Connection, Error, has_code};
+use crate::endpoint::Endpoint;
+use crate::findings::Findings;
+use crate::findings::Severity::{self, Error as Fatal, Unsupported, Warning};
+use crate::relations::{IN_USER_SCHEMA, Published, Relations, user_relations};
+use crate::streams::{self, PREFIX};
+use crate::text::{literal, size};
+
+pub const OLDEST_VERSION: u64 = 13;
+
+/// A query for the objects or values that a finding concerns. It has no rows if all is well.
+///
+/// `{relations}` stands for the user's relations, `{schema}` for the condition on their schemas, and `{prefix}`
+/// for the beginning of the names that a migration gives.
+struct Probe {
+    severity: Severity,
+    what: &'static str,
+    query: &'static str,
+    remedy: &'static str,
+}
+
+const SERVER: &[Probe] = &[
+    Probe {
+        severity: Fatal,
+        what: "wal_level is not logical",
+        query: "SELECT setting FROM pg_settings WHERE name = 'wal_level' AND setting <> 'logical'",
+        remedy: "Run ALTER SYSTEM SET wal_level = logical, and restart the source.",
+    },
+    Probe {
+        severity: Fatal,
+        what: "the source is a standby",
+        query: "SELECT current_database() WHERE pg_is_in_recovery()",
+        remedy: "Name the primary in --from.",
+    },
+    Probe {
+        severity: Fatal,
+        what: "the source has objects of another migration",
+        query: "SELECT pubname FROM pg_publication WHERE starts_with(pubname, {prefix}) UNION
+            SELECT slot_name FROM pg_replication_slots
+            WHERE starts_with(slot_name, {prefix}) AND database = current_database() UNION
+            SELECT nspname FROM pg_namespace WHERE nspname = 'isochrone_migrate' ORDER BY 1",
+        remedy: "Name that migration's target in --to, or run \"isochrone migrate abort\".",
+    },
+    Probe {
+        severity: Warning,
+        what: "nothing limits the WAL that the source keeps while the target is behind or down",
+        query: "SELECT name || ' is -1' FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1'",
+        remedy: "Watch the source's disk, or set that limit. Do not leave a migration without finish or abort.",
+    },
+    Probe {
+        severity: Warning,
+        what: "the source would count a subscription as a synchronous standby",
+        query: "SELECT name || ' is ' || setting FROM pg_settings
+            WHERE name = 'synchronous_standby_names' AND setting LIKE '%*%'",
+        remedy: "List the standbys by name.",
+    },
+    Probe {
+        severity: Warning,
+        what: "prepared transactions hold up start and finish, and the target does not support them",
+        query: "SELECT gid FROM pg_prepared_xacts WHERE database = current_database() ORDER BY 1",
+        remedy: "Commit them or roll them back.",
+    },
+];
+
+const PRIVILEGES: &[Probe] = &[
+    Probe {
+        severity: Fatal,
+        what: "the user of --from may not replicate",
+        query: "SELECT rolname FROM pg_roles WHERE rolname = current_user AND NOT rolsuper AND NOT rolreplication
+            AND NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE'))",
+        remedy: "Run ALTER ROLE .. REPLICATION, or use a superuser.",
+    },
+    Probe {
+        severity: Fatal,
+        what: "the user of --from needs the privileges of roles that own the database or its relations, or that \
+               end sessions",
+        query: "SELECT rolname FROM pg_roles WHERE NOT pg_has_role(oid, 'USAGE') AND (rolname = 'pg_signal_backend'
+            OR oid IN (SELECT datdba FROM pg_database WHERE datname = current_database())
+            OR oid IN (SELECT relowner FROM {relations}) OR oid IN (SELECT lomowner FROM pg_largeobject_metadata))
+            ORDER BY 1",
+        remedy: "Grant these roles to it, or use a superuser.",
+    },
+    Probe {
+        severity: Fatal,
+        what: "the user of --from may not read all rows of some relations",
+        query: "SELECT nspname || '.' || relname FROM {relations} AND relkind IN ('r', 'S') AND (row_security_active(c.oid)
+            OR NOT has_schema_privilege(n.oid, 'USAGE') OR NOT has_table_privilege(c.oid, 'SELECT')) ORDER BY 1",
+        remedy: "Grant it USAGE on their schemas and SELECT, and BYPASSRLS for forced policies, or use a superuser.",
+    },
+];
+
+const OBJECTS: &[Probe] = &[
+    Probe {
+        severity: Unsupported,
+        what: "rules",
+        query: "SELECT rulename || ' on ' || nspname || '.' || relname FROM pg_rewrite, {relations}
+            AND ev_class = c.oid AND rulename <> '_RETURN' ORDER BY 1",
+        remedy: "Replace them with triggers.",
+    },
+    Probe {
+        severity: Unsupported,
+        what: "columns of the type xml",
+        query: "SELECT nspname || '.' || relname || '.' || attname FROM pg_attribute, {relations} AND attrelid = c.oid
+            AND NOT attisdropped AND atttypid IN ('xml'::regtype, 'xml[]'::regtype) ORDER BY 1",
+        remedy: "Change their type to text at the source.",
+    },
+    Probe {
+        severity: Unsupported,
+        what: "foreign tables",
+        query: "SELECT nspname || '.' || relname FROM {relations} AND relkind = 'f' ORDER BY 1",
+        remedy: "Copy their rows into ordinary tables, or read them from the application.",
+    },
+    Probe {
+        severity: Unsupported,
+        what: "event triggers",
+        query: "SELECT evtname FROM pg_event_trigger ORDER BY 1",
+        remedy: "Drop them. The audit log of the target records DDL.",
+    },
+    Probe {
+        severity: Unsupported,
+        what: "routines in other languages than SQL and PL/pgSQL",
+        query: "SELECT nspname || '.' || proname || ' (' || lanname || ')' FROM pg_proc p
+            JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_language l ON l.oid = prolang
+            WHERE {schema} AND prokind <> 'a' AND lanname NOT IN ('sql', 'plpgsql') AND p.oid NOT IN
+            (SELECT objid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND deptype IN ('e', 'i')) ORDER BY 1",
+        remedy: "Write them in SQL or PL/pgSQL, or move their work to the application.",
+    },
+    Probe {
+        severity: Unsupported,
+        what: "the rows of tables that belong to extensions",
+        query: "SELECT unnest(extconfig)::regclass::text FROM pg_extension ORDER BY 1",
+        remedy: "Copy the rows that you need into ordinary tables.",
+    },
+    Probe {
+        severity: Warning,
+        what: "tablespaces are not copied, but their relations are",
+        query: "SELECT spcname FROM pg_tablespace WHERE oid IN (SELECT reltablespace FROM {relations}) ORDER BY 1",
+        remedy: "Use the target's zones to choose where rows are stored.",
+    },
+    Probe {
+        severity: Warning,
+        what: "publications and their slots are not copied",
+        query: "SELECT pubname FROM pg_publication WHERE NOT starts_with(pubname, {prefix}) ORDER BY 1",
+        remedy: "Create them at the target after finish, and point their subscribers there.",
+    },
+    Probe {
+        severity: Warning,
+        what: "subscriptions are not copied, and finish refuses while they are enabled",
+        query: "SELECT subname FROM pg_subscription WHERE NOT starts_with(subname, {prefix})
+            AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database()) ORDER BY 1",
+        remedy: "Disable them before finish, and create them at the target afterwards.",
+    },
+    Probe {
+        severity: Warning,
+        what: "security labels are not copied",
+        query: "SELECT DISTINCT provider FROM pg_seclabel ORDER BY 1",
+        remedy: "Use privileges and row-level security in their place.",
+    },
+    Probe {
+        severity: Warning,
+        what: "the database's connection limit is not copied",
+        query: "SELECT datconnlimit FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0",
+        remedy: "Limit its roles with ALTER ROLE .. CONNECTION LIMIT.",
+    },
+    Probe {
+        severity: Warning,
+        what: "the database's default for read-only transactions is not copied",
+        query: "SELECT setting FROM pg_db_role_setting, unnest(setconfig) setting WHERE setrole = 0
+            AND setdatabase IN (0, (SELECT oid FROM pg_database WHERE datname = current_database()))
+            AND starts_with(setting, 'default_transaction_read_only=')",
+        remedy: "Set it at the target after finish.",
+    },
+    Probe {
+        severity: Warning,
+        what: "materialized views are refreshed at the target while finish has stopped the writers",
+        query: "SELECT nspname || '.' || relname FROM {relations} AND relkind = 'm' AND relispopulated ORDER BY 1",
+        remedy: "Allow for that time, and expect rows that are newer than the source's.",
+    },
+];
+
+const TARGET: &[Probe] = &[Probe {
+    severity: Fatal,
+    what: "the target's database is not empty",
+    query: "SELECT nspname || '.' || relname FROM {relations} AND relkind NOT IN ('i', 'I') UNION
+            SELECT nspname || '.' || proname FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+            WHERE {schema} AND p.oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e') UNION
+            SELECT nspname || '.' || typname FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace
+            WHERE {schema} AND typtype IN ('e', 'd', 'r')
+            AND t.oid NOT IN (SELECT objid FROM pg_depend WHERE deptype = 'e') UNION
+            SELECT 'schema ' || nspname FROM pg_namespace n WHERE {schema} AND nspname <> 'public' UNION
+            SELECT 'large objects' WHERE EXISTS (SELECT FROM pg_largeobject_metadata) ORDER BY 1",
+    remedy: "Name another database in --to, or drop this one. It is created if it does not exist.",
+}];
+
+async fn probe(connection: &Connection, probes: &[Probe], findings: &mut Findings) -> Result<()> {
+    for probe in probes {
+        let query = probe.query.replace("{relations}", &user_relations());
+        let query = query.replace("{schema}", IN_USER_SCHEMA).replace("{prefix}", &literal(PREFIX));
+        findings.add_all(probe.severity, probe.what, &connection.column(&query).await?, probe.remedy);
+    }
+    Ok(())
+}
+
+pub async fn check_source(source: &Connection, jobs: u8, findings: &mut Findings) -> Result<()> {
+    for probes in [SERVER, PRIVILEGES, OBJECTS] {
+        probe(source, probes, findings).await?;
+    }
+    let remedy = format!(
+        "Raise max_replication_slots and max_wal_senders until {} slots and {jobs} senders are free, and restart \
+         the source.",
+        2 * jobs
+    );
+    match streams::capacity(source).await? {
+        0 => findings.add(Fatal, "the source lacks two free replication slots or a free WAL sender", remedy),
+        room if room < usize::from(jobs) => {
+            let what =
+                format!("the source has free replication slots and WAL senders for {room} of {jobs} jobs");
+            findings.add(Warning, what, remedy);
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+pub fn check_tables(relations: &Relations, findings: &mut Findings) {
+    let named = |published, is_unlogged| {
+        let tables =
+            relations.tables.iter().filter(|t| t.published == published && t.is_unlogged == is_unlogged);
+        Vec::from_iter(tables.map(|table| format!("{} ({})", table.name.label, size(table.bytes))))
+    };
+    let add_key = "If they are large, give them a primary key that is neither deferrable nor generated.";
+    findings.add_all(
+        Warning,
+        "tables without a usable replica identity follow only inserts, and after other changes finish copies them \
+         again while the writers are stopped",
+        &named(Published::Inserts, false),
+        add_key,
+    );
+    findings.add_all(
+        Warning,
+        "tables without a usable replica identity do not follow, and after any change finish copies them again \
+         while the writers are stopped",
+        &named(Published::Nothing, false),
+        add_key,
+    );
+    findings.add_all(
+        Warning,
+        "unlogged tables do not follow, and after any change finish copies them again while the writers are stopped",
+        &named(Published::Nothing, true),
+        "If they are large, run ALTER TABLE .. SET LOGGED.",
+    );
+}
+
+/// Returns whether the target is empty.
+pub async fn check_target(source: &Connection, target: &Connection, findings: &mut Findings) -> Result<bool> {
+    let before = findings.len();
+    probe(target, TARGET, findings).await?;
+    let is_empty = findings.len() == before;
+    let available = target.column("SELECT name FROM pg_available_extensions").await?;
+    let mut extensions = source.column("SELECT extname FROM pg_extension ORDER BY 1").await?;
+    extensions.retain(|name| !available.contains(name));
+    findings.add_all(Unsupported, "extensions", &extensions, "Replace what uses them, and drop them.");
+    let default = "SELECT reset_val FROM pg_settings WHERE name = 'default_transaction_isolation'";
+    let (here, there) = (source.value(default).await?, target.value(default).await?);
+    if here != there {
+        findings.add(
+            Warning,
+            format!("the default isolation level is {here} at the source, and {there} at the target"),
+            format!("Run SET CLUSTER SETTING default_transaction_isolation = {} there.", literal(&here)),
+        );
+    }
+    Ok(is_empty)
+}
+
+/// Lets a node log in at the source for replication. It finds no such publication, and so creates nothing.
+pub async fn check_route(target: &Connection, publisher: &Endpoint, findings: &mut Findings) -> Result<()> {
+    let name = format!("{PREFIX}probe");
+    let sql = format!(
+        "CREATE SUBSCRIPTION {name} CONNECTION {} PUBLICATION {name} WITH (create_slot = false, enabled = false)",
+        literal(&publisher.secret_string(&name))
+    );
+    let error = match target.execute(&sql).await {
+        Err(error) if has_code(&error, &SqlState::UNDEFINED_OBJECT) => return Ok(()),
+        Err(error) => error,
+        Ok(()) => return streams::drop_subscriptions(target).await,
+    };
+    let Some(Error::Refused { message, .. }) = error.downcast_ref() else { return Err(error) };
+    findings.add(
+        Fatal,
+        format!("the target cannot open a replication connection to the source: {message}"),
+        "Let all nodes reach the source, also in pg_hba.conf. If they need another URL, give it in --publisher.",
+    );
+    Ok(())
+}
