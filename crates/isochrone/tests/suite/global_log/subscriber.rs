@@ -52,6 +52,17 @@ async fn rows_are_applied_as_in_postgresql() {
 }
 
 #[tokio::test]
+async fn a_table_is_truncated_although_another_refers_to_it() {
+    let (_dir, server, _) = start().await;
+    let only_here =
+        "INSERT INTO t VALUES (1); CREATE TABLE u (id int REFERENCES t); INSERT INTO u VALUES (1)";
+    let (there, here) = subscribe(&server, "CREATE TABLE t (id int PRIMARY KEY)", only_here).await;
+    run(&there, "TRUNCATE t CASCADE").await;
+    until(&here, "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM u)", "0|1").await;
+    assert_eq!(answer(&here, "TRUNCATE t").await, "0A000");
+}
+
+#[tokio::test]
 async fn a_transaction_that_fails_can_be_skipped() {
     let (_dir, server, _) = start().await;
     let (there, here) =
