@@ -465,6 +465,7 @@ mod tests {
                     generated: crate::descriptor::Generated::Never,
                     collation: None,
                     tuning: Default::default(),
+                    not_null_constraint: Default::default(),
                     comment: None,
                 },
                 ColumnDescriptor {
@@ -480,6 +481,7 @@ mod tests {
                     generated: crate::descriptor::Generated::Never,
                     collation: None,
                     tuning: Default::default(),
+                    not_null_constraint: Default::default(),
                     comment: None,
                 },
             ],

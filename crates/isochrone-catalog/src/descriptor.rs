@@ -9,6 +9,7 @@
 mod inheritance;
 mod layout;
 mod method;
+mod not_null;
 mod partition;
 mod policy;
 mod sort_keys;
@@ -29,6 +30,7 @@ pub use inheritance::{
     Inheritance, PartitionBound, PartitionKey, PartitionKeyPart, PartitionStrategy, RangeValue,
 };
 pub use method::AccessMethod;
+pub use not_null::NotNullConstraint;
 pub use partition::{Partition, Partitions};
 pub use policy::{Policy, RowSecurity};
 pub use sort_keys::SortKeys;
@@ -52,8 +54,10 @@ pub struct ColumnDescriptor {
     pub ty: Type,
     /// The domain, or array of one, that it was declared with.
     pub domain: Option<Type>,
-    /// NOT NULL.
+    /// No row has a NULL here. A constraint that is NOT VALID does not count.
     pub not_null: bool,
+    /// What else is known of its NOT NULL constraint.
+    pub not_null_constraint: NotNullConstraint,
     /// DEFAULT, or what [`Generated`] says, as SQL text, parsed and bound when a plan is made.
     pub default: Option<String>,
     /// What rows written before the column existed read as (ADD COLUMN .. DEFAULT constant).
@@ -96,6 +100,8 @@ pub enum Generated {
     Always,
     /// ALWAYS AS (..) STORED: its default is an expression over the other columns.
     Stored,
+    /// ALWAYS AS (..) VIRTUAL: the same, but readers compute it. Decoded rows have a NULL in its place.
+    Virtual,
 }
 
 impl ColumnDescriptor {
@@ -112,6 +118,7 @@ impl ColumnDescriptor {
             ty,
             domain: None,
             not_null: false,
+            not_null_constraint: Default::default(),
             default: None,
             missing: None,
             is_relabeled: false,
@@ -131,6 +138,16 @@ impl ColumnDescriptor {
     /// Is it GENERATED .. AS IDENTITY?
     pub fn is_identity(&self) -> bool {
         matches!(self.generated, Generated::ByDefault | Generated::Always)
+    }
+
+    /// Is it computed from other columns, be it stored or virtual?
+    pub fn is_generated(&self) -> bool {
+        matches!(self.generated, Generated::Stored | Generated::Virtual)
+    }
+
+    /// Is it computed when it is read?
+    pub fn is_virtual(&self) -> bool {
+        self.generated == Generated::Virtual
     }
 }
 
@@ -163,6 +180,8 @@ pub struct IndexDescriptor {
     pub constraint: bool,
     /// Of an exclusion constraint: the built-in operator of each key.
     pub exclusion: Vec<String>,
+    /// The exclusion constraint was made as a PRIMARY KEY or UNIQUE constraint WITHOUT OVERLAPS.
+    pub without_overlaps: bool,
     /// What else was said of the keys, by their position in `columns`.
     pub keys: BTreeMap<usize, KeyOptions>,
     /// See [`SortKeys`].
@@ -181,7 +200,7 @@ pub struct IndexDescriptor {
     pub deferrable: bool,
     /// INITIALLY DEFERRED.
     pub deferred: bool,
-    /// A deferrable PRIMARY KEY. Rows cannot be stored by it, so the table has row ids.
+    /// A PRIMARY KEY that is deferrable or WITHOUT OVERLAPS. Rows cannot be stored by it, so the table has row ids.
     pub primary: bool,
     /// If row ids are opaque: the dropped primary key that has given the oldest ([`crate::former_key`]).
     pub former_key: Vec<crate::former_key::Part>,
@@ -236,6 +255,11 @@ impl IndexDescriptor {
     /// Is it the index of an exclusion constraint?
     pub fn is_exclusion(&self) -> bool {
         !self.exclusion.is_empty()
+    }
+
+    /// Is it the index of a PRIMARY KEY or UNIQUE constraint?
+    pub fn is_key(&self) -> bool {
+        self.constraint && (self.without_overlaps || !self.is_exclusion())
     }
 
     /// Has a key without NULLs one entry at most, at any moment?
@@ -311,6 +335,10 @@ pub struct ForeignKeyDescriptor {
     pub deferred: bool,
     /// Rows older than the constraint were not checked.
     pub not_valid: bool,
+    /// PERIOD: the last column is a range, which the referenced rows together must cover.
+    pub has_period: bool,
+    /// NOT ENFORCED: no row is checked, and no action is taken. It is then also `not_valid`.
+    pub not_enforced: bool,
     /// COMMENT ON CONSTRAINT.
     pub comment: Option<String>,
 }
@@ -344,6 +372,8 @@ pub struct CheckDescriptor {
     pub not_valid: bool,
     /// NO INHERIT: children do not get it. Since [`isochrone_base::version::DEFINITION_DETAILS`].
     pub no_inherit: bool,
+    /// NOT ENFORCED: no row is checked. It is then also `not_valid`.
+    pub not_enforced: bool,
     /// COMMENT ON CONSTRAINT.
     pub comment: Option<String>,
 }
@@ -446,7 +476,7 @@ impl TableDescriptor {
             .find(|(n, _)| *n == name)
     }
 
-    /// The names of its constraints.
+    /// The names of its constraints, but for [those that are NOT NULL](TableDescriptor::not_null_names).
     pub fn constraint_names(&self) -> impl Iterator<Item = &String> {
         let keys = self.named_indexes().filter(|i| i.constraint).map(|i| &i.name);
         keys.chain(self.checks.iter().map(|c| &c.name)).chain(self.foreign_keys.iter().map(|k| &k.name))

@@ -1,7 +1,8 @@
 //! The version of PostgreSQL that a session is shown (ADR 113).
 //!
 //! It decides the version that the server reports, the shape of the system catalogs, and the default isolation
-//! level. It does not decide which SQL is understood, or what is stored.
+//! level. It does not decide which SQL is understood. Where 18 refuses or inherits more than 15 in the definition of a
+//! table, it decides whose rule holds.
 
 /// The setting that chooses it. A session keeps the value that it began with.
 pub const SETTING: &str = "postgres_version";

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_types::containers::array::Array;
 use isochrone_types::{Datum, Error, Type};
 
-use crate::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use crate::descriptor::{IndexDescriptor, TableDescriptor};
 use crate::schemas::is_temporary;
 use crate::setting_text::parse_bool;
 use crate::stored::node;
@@ -86,11 +86,7 @@ impl Listing {
     /// Positions of the columns that are sent. A subscriber computes generated ones itself.
     pub fn positions(&self, table: &TableDescriptor) -> Vec<usize> {
         let listed = |at: &usize| self.columns.is_empty() || self.columns.contains(&table.columns[*at].id);
-        table
-            .visible_positions()
-            .filter(listed)
-            .filter(|at| table.columns[*at].generated != Generated::Stored)
-            .collect()
+        table.visible_positions().filter(listed).filter(|at| !table.columns[*at].is_generated()).collect()
     }
 }
 
@@ -108,6 +104,11 @@ impl TableDescriptor {
     /// Positions of the columns of `*`.
     pub fn visible_positions(&self) -> impl Iterator<Item = usize> {
         (0..self.columns.len()).filter(|at| !self.columns[*at].hidden)
+    }
+
+    /// Those of them that rows hold, which leaves out virtual ones.
+    pub fn stored_positions(&self) -> impl Iterator<Item = usize> {
+        self.visible_positions().filter(|at| !self.columns[*at].is_virtual())
     }
 
     /// Positions of the key columns of one of its indexes.

@@ -125,8 +125,8 @@ impl RowCodec {
         let key = key_columns(table, &table.primary)?;
         let in_key =
             |at: usize| table.primary.holds_column(table.columns[at].id) && !key_loses(table.columns[at].ty);
-        let mut stored: Vec<(u32, usize)> =
-            (0..table.columns.len()).filter(|at| !in_key(*at)).map(|at| (table.columns[at].id, at)).collect();
+        let in_value = (0..table.columns.len()).filter(|at| !in_key(*at) && !table.columns[*at].is_virtual());
+        let mut stored = Vec::from_iter(in_value.map(|at| (table.columns[at].id, at)));
         stored.sort_unstable();
         Ok(RowCodec {
             prefix: index_prefix(table.table_id, 0),

@@ -142,7 +142,7 @@ fn identity_of(table: &TableDescriptor) -> Option<Vec<usize>> {
     match table.identity_index() {
         Some(index) => Some(table.key_positions(index)),
         None if table.replication.identity == Identity::Nothing => None,
-        None => Some(table.visible_positions().collect()),
+        None => Some(table.stored_positions().collect()),
     }
 }
 

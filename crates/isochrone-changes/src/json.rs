@@ -46,7 +46,7 @@ impl Table {
                 name: to_jsonb(self.name().into(), settings)?,
                 key: shape(&table.key_positions(&table.primary))?,
                 old: self.identity.as_deref().map(shape).transpose()?,
-                row: shape(&Vec::from_iter(table.visible_positions()))?,
+                row: shape(&Vec::from_iter(table.stored_positions()))?,
             })
         });
         forms.as_ref().map_err(Error::clone)

@@ -17,10 +17,10 @@ use crate::{Event, Op, Table};
 const HEADER_BYTES: usize = 25;
 
 impl Table {
-    /// Its visible columns.
+    /// Its visible columns, but for virtual ones.
     pub fn columns(&self) -> Vec<OutputColumn> {
         let (columns, table_oid) =
-            (self.descriptor.columns.iter().filter(|c| !c.hidden), self.descriptor.oid);
+            (self.descriptor.columns.iter().filter(|c| !c.hidden && !c.is_virtual()), self.descriptor.oid);
         columns
             .map(|c| OutputColumn {
                 name: c.name.clone(),
@@ -65,8 +65,8 @@ pub(crate) fn encode(event: &Event, described: &mut Option<Arc<Table>>) -> Resul
     }
     for row in [&change.old_identity(), &change.new] {
         out.push(row.is_some().into());
-        for (value, column) in row.iter().flatten().zip(&table.descriptor.columns).filter(|(_, c)| !c.hidden)
-        {
+        let values = row.iter().flatten().zip(&table.descriptor.columns);
+        for (value, column) in values.filter(|(_, c)| !c.hidden && !c.is_virtual()) {
             out.push((!value.is_null()).into());
             if !value.is_null() {
                 put_bytes(&mut out, text::try_to_text(value, &column.ty, &table.settings)?.as_bytes());

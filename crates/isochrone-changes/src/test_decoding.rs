@@ -78,7 +78,7 @@ fn columns(table: &Table, row: &[Datum], shown: impl Fn(&usize) -> bool) -> Resu
         };
         Ok([labels[at].as_str(), &value].concat())
     };
-    table.descriptor.visible_positions().filter(shown).map(column).collect()
+    table.descriptor.stored_positions().filter(shown).map(column).collect()
 }
 
 fn row_line(change: &Change) -> Result<String, Error> {

@@ -1,7 +1,7 @@
 //! COMMENT ON. The comment on a part of a table is in the table's descriptor; any other has a row of its own. Either way it
 //! follows its object through renames, and goes with it.
 
-use isochrone_base::version::CATALOG;
+use isochrone_base::version::{CATALOG, POSTGRES_18};
 use isochrone_catalog::descriptor::{CommentDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
@@ -12,8 +12,8 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use crate::streams::publication::PG_PUBLICATION;
-use crate::tables::alter::no_constraint;
 use crate::tables::column::column_at;
+use crate::tables::constraints::no_constraint;
 use crate::trigger::TriggerChange;
 use crate::types::{comment_on_attribute, comment_on_constraint};
 use crate::{DdlContext, routine, trigger, wrong_kind};
@@ -107,7 +107,13 @@ async fn on_part(
         ObjectKind::Constraint => {
             let mut table = TableDescriptor::clone(&*ctx.named(of)?);
             let missing = no_constraint(&table, name);
-            *table.constraint_mut(name).ok_or(missing)?.1 = text;
+            match table.not_null_at(name) {
+                Some(at) => {
+                    ctx.require_version(POSTGRES_18, "a comment on a NOT NULL constraint")?;
+                    table.columns[at].not_null_constraint.comment = text;
+                }
+                None => *table.constraint_mut(name).ok_or(missing)?.1 = text,
+            }
             ctx.annotate(table)
         }
         _ => Err(Error::unsupported(format!("COMMENT ON {kind}"))),

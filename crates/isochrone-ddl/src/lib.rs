@@ -54,9 +54,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::Timestamp;
+use isochrone_base::version::POSTGRES_18;
 use isochrone_catalog::descriptor::{
     ExtensionDescriptor, SchemaDescriptor, SequenceDescriptor, TableDescriptor,
 };
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::oids::PUBLIC_OID;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::session_state::InDatabase;
@@ -306,6 +308,7 @@ impl DdlContext<'_> {
         streams::topic_source::check_change(self, &table)?;
         tables::partition::check_change(self, &table)?;
         hierarchy::rules::check(&table)?;
+        tables::generated::check_unindexed(&table)?;
         self.write_table(table)
     }
 
@@ -319,6 +322,7 @@ impl DdlContext<'_> {
     fn write_relation(&mut self, mut table: TableDescriptor) -> Result<(), Error> {
         types::check_table(self, &table)?;
         self.require_types(&table)?;
+        tables::not_null::settle_names(self, &mut table)?;
         self.fit_table(&mut table)?;
         temporary::check_uses(self, &table)?;
         hierarchy::rules::forget_dropped(&mut table);
@@ -408,6 +412,11 @@ impl DdlContext<'_> {
     pub(crate) fn remove_sequence_row(&mut self, oid: u32) -> Result<(), Error> {
         self.remove_counter(oid)?;
         self.remove_row(oid, |c| c.remove_sequence(oid))
+    }
+
+    /// Whether the rules of PostgreSQL 18 hold, where they would change what earlier releases did.
+    pub(crate) fn follows_postgres_18(&self) -> bool {
+        self.session_settings.dialect() == Dialect::Postgres18 && self.store().has_version(POSTGRES_18)
     }
 
     /// What names stand for now, in the session.

@@ -5,7 +5,7 @@ mod built_in;
 use std::sync::Arc;
 
 use isochrone_base::version::CATALOG;
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::links::Link;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
@@ -165,7 +165,7 @@ fn check(ctx: &DdlContext<'_>, table: &Arc<TableDescriptor>, t: &Trigger) -> Res
     let [old, new, generated] = t.when.as_ref().map_or(Ok([false; 3]), |text| {
         Binder::run(&ctx.query.view(ctx.names()), ctx.settings, "", &[], Depth::Shallow, |b| {
             let (condition, [old, new]) = bind_when(b, table, text)?;
-            let generated = new.iter().zip(&table.columns).filter(|(_, c)| c.generated == Generated::Stored);
+            let generated = new.iter().zip(&table.columns).filter(|(_, c)| c.is_generated());
             let generated = generated.map(|(col, _)| *col).collect();
             Ok([old, new, generated].map(|cols| condition.refers_to(&cols)))
         })

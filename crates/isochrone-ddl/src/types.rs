@@ -249,7 +249,10 @@ pub(crate) async fn create_domain(ctx: &mut DdlContext<'_>, create: &CreateDomai
     let CreateDomain { name, base, collation, constraints } = create;
     ctx.begin_create(name, false).await?;
     let clauses = &Vec::from_iter(constraints.iter().map(|constraint| match &constraint.kind {
-        _ if constraint.attributes.is_deferrable() => {
+        _ if constraint.attributes.is_deferrable()
+            || !constraint.attributes.is_enforced()
+            || constraint.attributes.no_inherit =>
+        {
             DomainChange::AddConstraint(Box::new(constraint.clone()))
         }
         ConstraintKind::Null => DomainChange::NotNull(false),
@@ -324,6 +327,9 @@ async fn change_domain(
                 return Err(Error::syntax("this constraint is not possible for domains"));
             };
             check_attributes(constraint)?;
+            if !attributes.is_enforced() {
+                return Err(Error::unsupported("NOT ENFORCED for the constraint of a domain"));
+            }
             let (condition, not_valid) = (ctx.source(condition.span), attributes.not_valid);
             let made = made_name(&domain.name, "", "check");
             let mut candidates =

@@ -1,7 +1,9 @@
 //! DDL before an upgrade is finished. Older releases must read all that it stores (V1), so a definition is
 //! either refused or stored as they would have stored it. It also takes the locks that they rely on.
 
-use isochrone_base::version::{CATALOG, CONCURRENCY, DEFINITION_DETAILS, GUARDS, TIME_PRECISION};
+use isochrone_base::version::{
+    CATALOG, CONCURRENCY, DEFINITION_DETAILS, GUARDS, POSTGRES_18, TIME_PRECISION,
+};
 use isochrone_catalog::codec;
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{
@@ -59,6 +61,12 @@ impl DdlContext<'_> {
         }
         if !self.store().has_version(DEFINITION_DETAILS) {
             forget_tuning(table);
+        }
+        if !self.store().has_version(POSTGRES_18) {
+            // Earlier releases accepted and discarded these names.
+            table.columns.iter_mut().for_each(|column| column.not_null_constraint.name = None);
+            table.columns.iter_mut().for_each(|column| column.not_null_constraint.is_inherited = false);
+            feature_of_postgres_18(table).map_or(Ok(()), |what| self.require_version(POSTGRES_18, what))?;
         }
         if codec::has_records(table) {
             self.require_version(CATALOG, "this definition of a table")?;
@@ -134,6 +142,23 @@ impl DdlContext<'_> {
         }
         Ok(())
     }
+}
+
+/// A part of the table that needs cluster version [`POSTGRES_18`].
+fn feature_of_postgres_18(table: &TableDescriptor) -> Option<&'static str> {
+    let (columns, indexes, keys) = (&table.columns, &table.indexes, &table.foreign_keys);
+    let features = [
+        (columns.iter().any(|c| c.not_null_constraint != Default::default()), "this NOT NULL constraint"),
+        (columns.iter().any(|c| c.is_virtual()), "a virtual generated column"),
+        (indexes.iter().any(|i| i.without_overlaps), "WITHOUT OVERLAPS"),
+        (table.checks.iter().any(|c| c.not_enforced) || keys.iter().any(|k| k.not_enforced), "NOT ENFORCED"),
+        (
+            table.is_partitioned()
+                && (indexes.iter().any(|i| i.is_exclusion()) || keys.iter().any(|k| k.not_valid)),
+            "this constraint on a partitioned table",
+        ),
+    ];
+    features.into_iter().find(|(has, _)| *has).map(|(_, what)| what)
 }
 
 /// Drops what changes no answer, and what cluster version 1 accepted and cannot read.

@@ -230,7 +230,9 @@ impl Sampler<'_> {
             let (table, taken) = (self.table, self.names.db.store().now());
             let (blocks, rows) = search(txn, table, effort, memory).await?;
             let (mut columns, mut expressions) = (BTreeMap::new(), BTreeMap::new());
-            for (at, column) in table.columns.iter().enumerate().filter(|_| !blocks.is_empty()) {
+            for (at, column) in
+                table.columns.iter().enumerate().filter(|(_, c)| !blocks.is_empty() && !c.is_virtual())
+            {
                 let (reader, mut row) = (TableReader::new(table, 0, false, &[at])?, [Datum::Null]);
                 let read = |key: &[u8], value: &[u8]| {
                     reader.decode_into(key, value, &mut row).map(|()| std::mem::take(&mut row[0]))

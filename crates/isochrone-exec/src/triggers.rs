@@ -44,7 +44,7 @@ impl Change<'_> {
             // A trigger may change any column. As in PostgreSQL, all generated ones then count as set.
             let rewrites = |t: &Trigger| t.row && t.timing == Timing::Before && t.is_on(Event::Update);
             if self.writer.table.triggers.list.iter().any(rewrites) {
-                set.extend(self.writer.generated.iter().map(|(at, _)| *at));
+                set.extend(self.writer.generated.iter().chain(&self.writer.virtuals).map(|(at, _)| *at));
             }
             set.iter().any(|at| trigger.columns.contains(&self.writer.table.columns[*at].id))
         };

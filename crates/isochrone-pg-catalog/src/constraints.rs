@@ -1,10 +1,11 @@
 //! Constraints and comments: `pg_constraint` and `pg_description`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use isochrone_catalog::builtin;
 use isochrone_catalog::descriptor::{
-    AccessMethod, CheckDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
+    AccessMethod, CheckDescriptor, ColumnDescriptor, ForeignKeyDescriptor, IndexDescriptor, TableDescriptor,
 };
 use isochrone_catalog::oids::{PG_CLASS, PG_CONSTRAINT, PG_DATABASE, PG_NAMESPACE, PUBLIC_OID};
 use isochrone_catalog::opclass::{self, default_of};
@@ -25,17 +26,18 @@ pub(crate) enum Kind<'a> {
     /// With its position in the table.
     Check(u32, &'a CheckDescriptor),
     Foreign(&'a ForeignKeyDescriptor),
+    NotNull(&'a ColumnDescriptor),
 }
 
 pub(crate) struct Constraint<'a> {
     pub table: &'a Arc<TableDescriptor>,
     pub oid: u32,
     pub kind: Kind<'a>,
-    pub name: &'a String,
+    pub name: Cow<'a, str>,
     comment: &'a Option<String>,
 }
 
-/// Those of a table. The oids of keys and checks are derived, as those of indexes are.
+/// Those of a table that PostgreSQL 15 lists. The oids of keys and checks are derived, as those of indexes are.
 pub(crate) fn constraints(table: &Arc<TableDescriptor>) -> impl Iterator<Item = Constraint<'_>> {
     let keys = table
         .named_indexes()
@@ -49,9 +51,26 @@ pub(crate) fn constraints(table: &Arc<TableDescriptor>) -> impl Iterator<Item = 
         table,
         oid,
         kind,
-        name,
+        name: name.into(),
         comment,
     })
+}
+
+/// The same with the NOT NULL constraints, as PostgreSQL 18 has them.
+pub(crate) fn all_constraints(table: &Arc<TableDescriptor>) -> impl Iterator<Item = Constraint<'_>> {
+    let not_null = table.not_null_names().into_iter().map(move |(at, name)| Constraint {
+        table,
+        oid: (5 << 29) | ((table.oid & 0x3_ffff) << 11) | at as u32,
+        kind: Kind::NotNull(&table.columns[at]),
+        name: name.into(),
+        comment: &table.columns[at].not_null_constraint.comment,
+    });
+    constraints(table).chain(not_null)
+}
+
+/// Those that the reader of a system table is shown.
+pub(crate) fn shown_constraints<'a>(s: &Source, table: &'a Arc<TableDescriptor>) -> Vec<Constraint<'a>> {
+    if s.is_postgres_18() { all_constraints(table).collect() } else { constraints(table).collect() }
 }
 
 impl Constraint<'_> {
@@ -59,10 +78,11 @@ impl Constraint<'_> {
     pub fn type_names(&self) -> (&'static str, &'static str) {
         match self.kind {
             Kind::Key(index) if index.is_primary() => ("p", "PRIMARY KEY"),
-            Kind::Key(index) if index.is_exclusion() => ("x", "EXCLUDE"),
+            Kind::Key(index) if !index.is_key() => ("x", "EXCLUDE"),
             Kind::Key(_) => ("u", "UNIQUE"),
             Kind::Check(..) => ("c", "CHECK"),
             Kind::Foreign(_) => ("f", "FOREIGN KEY"),
+            Kind::NotNull(_) => ("n", "NOT NULL"),
         }
     }
 
@@ -81,6 +101,15 @@ impl Constraint<'_> {
             Kind::Key(_) => false,
             Kind::Check(_, check) => check.not_valid,
             Kind::Foreign(key) => key.not_valid,
+            Kind::NotNull(column) => column.not_null_constraint.not_valid,
+        }
+    }
+
+    pub fn not_enforced(&self) -> bool {
+        match self.kind {
+            Kind::Key(_) | Kind::NotNull(_) => false,
+            Kind::Check(_, check) => check.not_enforced,
+            Kind::Foreign(key) => key.not_enforced,
         }
     }
 
@@ -89,6 +118,7 @@ impl Constraint<'_> {
         match self.kind {
             Kind::Key(index) => index.columns.iter().map(|c| c.0).collect(),
             Kind::Foreign(key) => key.columns.iter().map(|c| c.0).collect(),
+            Kind::NotNull(column) => vec![column.id],
             Kind::Check(_, check) => {
                 let mut ids = Vec::new();
                 for at in Formula::fixed(view, self.table, &check.expr, Yields::Condition)
@@ -134,7 +164,7 @@ fn exclusion_operators(table: &TableDescriptor, index: &IndexDescriptor) -> Opti
 
 pub(crate) fn pg_constraint(s: &Source) -> Rows {
     let row = |c: Constraint| {
-        let mut row = row!(s; oid: c.oid, conname: c.name, connamespace: s.schema_oid(&c.table.schema),
+        let mut row = row!(s; oid: c.oid, conname: &*c.name, connamespace: s.schema_oid(&c.table.schema),
             contype: c.type_names().0, convalidated: !c.not_valid(), conrelid: c.table.oid,
             conparentid: c.parent(s).unwrap_or(0), conislocal: c.parent(s).is_none(),
             coninhcount: i32::from(c.parent(s).is_some()),
@@ -147,8 +177,15 @@ pub(crate) fn pg_constraint(s: &Source) -> Rows {
             Kind::Check(n, check) => {
                 let inherited = s.names.snapshot.parents(c.table).flat_map(|parent| &parent.checks);
                 set!(s, row; conbin: node("CHECK", c.table.oid, n), connoinherit: check.no_inherit,
-                    conislocal: !c.table.inheritance.checks.contains(c.name),
+                    conislocal: !c.table.inheritance.checks.contains(&*c.name),
                     coninhcount: inherited.filter(|other| other.name == *c.name && !other.no_inherit).count() as i32)
+            }
+            Kind::NotNull(column) => {
+                let theirs = s.names.snapshot.parents(c.table).flat_map(|parent| &parent.columns);
+                let givers =
+                    theirs.filter(|other| other.name == column.name && other.hands_down_not_null()).count();
+                set!(s, row; connoinherit: column.not_null_constraint.no_inherit, coninhcount: givers as i32,
+                    conislocal: givers == 0 || c.table.is_not_null_local(column))
             }
             Kind::Foreign(key) => set!(s, row; condeferrable: key.deferrable, condeferred: key.deferred,
                 conindid: index_oid(key.parent, key.parent_index), confrelid: key.parent,
@@ -158,19 +195,30 @@ pub(crate) fn pg_constraint(s: &Source) -> Rows {
                 conffeqop: operators(s, c.table, key, [1, 1]),
                 confkey: array(Type::Int2, key.columns.iter().map(|c| c.1 as i16))),
         }
+        if s.is_postgres_18() {
+            let has_period = match c.kind {
+                Kind::Key(index) => index.without_overlaps,
+                Kind::Foreign(key) => key.has_period,
+                Kind::Check(..) | Kind::NotNull(_) => false,
+            };
+            set!(s, row; conenforced: !c.not_enforced(), conperiod: has_period);
+        }
         row
     };
-    Ok(s.tables().flat_map(constraints).map(row).collect())
+    Ok(s.tables().flat_map(|table| shown_constraints(s, table)).map(row).collect())
 }
 
 /// The comments on the parts of a table: oid, system catalog, column, text.
 pub(crate) fn comments(table: &Arc<TableDescriptor>) -> impl Iterator<Item = (u32, u32, u32, &str)> {
     let columns = table.columns.iter().map(|c| (table.oid, PG_CLASS, c.id, &c.comment));
     let indexes = table.named_indexes().map(|i| (index_oid(table.oid, i.id), PG_CLASS, 0, &i.comment));
+    let has_more = table.columns.iter().any(|column| column.not_null_constraint.comment.is_some());
+    let constraints =
+        if has_more { Vec::from_iter(all_constraints(table)) } else { constraints(table).collect() };
     columns
         .chain(indexes)
         .chain(table.triggers.list.iter().map(|t| (t.oid, PG_TRIGGER, 0, &t.comment)))
-        .chain(constraints(table).map(|c| (c.oid, PG_CONSTRAINT, 0, c.comment)))
+        .chain(constraints.into_iter().map(|c| (c.oid, PG_CONSTRAINT, 0, c.comment)))
         .filter_map(|(oid, class, column, text)| Some((oid, class, column, text.as_deref()?)))
 }
 

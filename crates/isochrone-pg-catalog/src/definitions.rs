@@ -14,7 +14,7 @@ use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::quote_ident;
 use isochrone_types::{Datum, Settings, Type};
 
-use crate::constraints::{Kind, constraints};
+use crate::constraints::{Kind, all_constraints};
 use crate::functions::{found, oid};
 
 fn expression(view: &dyn CatalogView, node: &str, pretty: bool, settings: &Settings) -> Option<String> {
@@ -139,7 +139,7 @@ pub(crate) fn index_definition(
     let short = view.names().filter(|_| pretty).and_then(|names| names.shown(table.oid));
     format!(
         "CREATE {}INDEX {} ON {}{} USING {}{}",
-        when(index.unique, "UNIQUE "),
+        when(index.unique || index.without_overlaps, "UNIQUE "),
         quote_ident(&index.name),
         when(table.is_partitioned(), "ONLY "),
         short.unwrap_or_else(|| format!("{}.{}", quote_ident(&table.schema), quote_ident(&table.name))),
@@ -175,9 +175,9 @@ fn constraint_definition(
     oid: u32,
     pretty: bool,
 ) -> Option<String> {
-    let constraint = constraints(table).find(|c| c.oid == oid)?;
+    let constraint = all_constraints(table).find(|c| c.oid == oid)?;
     let body = match constraint.kind {
-        Kind::Key(index) if index.is_exclusion() => {
+        Kind::Key(index) if !index.is_key() => {
             let predicate = index.predicate.as_ref().map(|text| shown(view, table, text, Type::Bool, pretty));
             format!(
                 "USING {}{}{}{}",
@@ -188,9 +188,10 @@ fn constraint_definition(
             )
         }
         Kind::Key(index) => format!(
-            "{}({}){}{}{}",
+            "{}({}{}){}{}{}",
             when(index.nulls_equal, "NULLS NOT DISTINCT "),
             column_list(table, constraint.columns(view)),
+            when(index.without_overlaps, " WITHOUT OVERLAPS"),
             included(table, index),
             when(index.deferrable, " DEFERRABLE"),
             when(index.deferred, " INITIALLY DEFERRED")
@@ -200,14 +201,25 @@ fn constraint_definition(
             shown(view, table, &check.expr, Type::Bool, pretty),
             when(check.no_inherit, " NO INHERIT")
         ),
+        Kind::NotNull(column) => {
+            format!(
+                "{}{}",
+                quote_ident(&column.name),
+                when(column.not_null_constraint.no_inherit, " NO INHERIT")
+            )
+        }
         Kind::Foreign(key) => {
             let names = view.names()?;
             let parent = &names.snapshot.table_by_oid(key.parent)?.table;
+            let listed = |table: &TableDescriptor, mut ids: Vec<u32>| match ids.pop_if(|_| key.has_period) {
+                Some(last) => format!("{}, PERIOD {}", column_list(table, ids), column_list(table, [last])),
+                None => column_list(table, ids),
+            };
             let mut text = format!(
                 "({}) REFERENCES {}({}){}",
-                column_list(table, constraint.columns(view)),
+                listed(table, constraint.columns(view)),
                 names.shown(key.parent)?,
-                column_list(parent, key.columns.iter().map(|c| c.1)),
+                listed(parent, key.columns.iter().map(|c| c.1).collect()),
                 when(key.match_full, " MATCH FULL")
             );
             for (event, action) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {
@@ -221,7 +233,9 @@ fn constraint_definition(
             text + when(key.deferrable, " DEFERRABLE") + when(key.deferred, " INITIALLY DEFERRED")
         }
     };
-    Some(format!("{} {body}{}", constraint.type_names().1, when(constraint.not_valid(), " NOT VALID")))
+    let state =
+        if constraint.not_enforced() { " NOT ENFORCED" } else { when(constraint.not_valid(), " NOT VALID") };
+    Some(format!("{} {body}{state}", constraint.type_names().1))
 }
 
 /// The function of that name with so many arguments, if it is one of these.
@@ -252,7 +266,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
                     let tables = tables.get_or_init(|| {
                         view.snapshot()
                             .tables_and_parts()
-                            .flat_map(constraints)
+                            .flat_map(all_constraints)
                             .map(|c| (c.oid, c.table.clone()))
                             .collect()
                     });

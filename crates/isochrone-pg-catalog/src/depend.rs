@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::{self, BoundText};
 use isochrone_catalog::builtin;
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::oids::{
     PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_PROC, PG_REWRITE,
     PG_TYPE,
@@ -91,7 +91,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         out.extend(collations::made(&c.collation).map(|on| (column(c.id), on, "n")));
         let Some(text) = c.default.as_ref().filter(|_| !c.is_identity()) else { continue };
         let this = (PG_ATTRDEF, default_oid(table.oid, c.id), 0);
-        out.insert((this, column(c.id), if c.generated == Generated::Stored { "i" } else { "a" }));
+        out.insert((this, column(c.id), if c.is_generated() { "i" } else { "a" }));
         out.extend(named(text, c.ty).map(|on| (this, on, "n")));
     }
     for i in table.indexes.iter().filter(|i| !i.constraint) {
@@ -108,7 +108,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
                 .map(|on| (index(i.id), on, if on.1 == table.oid { "a" } else { "n" })),
         );
     }
-    for c in constraints(table) {
+    for c in crate::constraints::shown_constraints(s, table) {
         let (this, columns) = ((PG_CONSTRAINT, c.oid, 0), c.columns(s.context.catalog));
         out.extend(columns.iter().map(|id| (this, column(*id), "a")));
         match c.kind {
@@ -119,6 +119,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
                 out.extend(i.include.iter().map(|id| (this, column(*id), "a")));
             }
             Kind::Check(_, check) => out.extend(named(&check.expr, Type::Bool).map(|on| (this, on, "n"))),
+            Kind::NotNull(_) => {}
             Kind::Foreign(key) => {
                 out.insert((this, (PG_CLASS, index_oid(key.parent, key.parent_index), 0), "n"));
                 out.extend(key.columns.iter().map(|c| (this, (PG_CLASS, key.parent, c.1), "n")));

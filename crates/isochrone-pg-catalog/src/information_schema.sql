@@ -44,7 +44,7 @@ SELECT *, CASE attgenerated WHEN '' THEN pg_get_expr(adbin, rel) END AS column_d
     _pg_yes(attidentity <> '') AS is_identity, CASE attidentity WHEN 'a' THEN 'ALWAYS' WHEN 'd' THEN 'BY DEFAULT' END AS identity_generation,
     seqstart AS identity_start, seqincrement AS identity_increment, seqmax AS identity_maximum, seqmin AS identity_minimum,
     _pg_yes(seqcycle IS TRUE) AS identity_cycle, CASE attgenerated WHEN '' THEN 'NEVER' ELSE 'ALWAYS' END AS is_generated,
-    CASE attgenerated WHEN 's' THEN pg_get_expr(adbin, rel) END AS generation_expression,
+    CASE WHEN attgenerated <> '' THEN pg_get_expr(adbin, rel) END AS generation_expression,
     _pg_yes(relkind IN ('r', 'p') OR pg_column_is_updatable(rel, attnum, false)) AS is_updatable
 FROM _columns LEFT JOIN pg_attrdef ON adrelid = rel AND adnum = attnum LEFT JOIN pg_sequence ON seqrelid = _pg_identity_sequence(rel, attnum)
 WHERE relkind IN ('r', 'p', 'v') AND NOT pg_is_other_temp_schema(relnamespace) AND _pg_accessible(rel, attnum);
@@ -102,10 +102,12 @@ SELECT *, _pg_schema(connamespace) AS constraint_schema, conname AS constraint_n
 FROM pg_constraint;
 
 CREATE VIEW _not_nulls AS
-SELECT *, concat_ws('_', relnamespace, rel, attnum, 'not_null')::name AS conname FROM _attributes WHERE attnotnull AND relkind IN ('r', 'p');
+SELECT *, coalesce(_pg_not_null_name(rel, attnum), concat_ws('_', relnamespace, rel, attnum, 'not_null')::name) AS conname
+FROM _attributes WHERE attnotnull AND relkind IN ('r', 'p');
 
 CREATE VIEW table_constraints AS
-SELECT constraint_schema, constraint_name, table_schema, table_name, is_deferrable, initially_deferred, 'YES' AS enforced,
+SELECT constraint_schema, constraint_name, table_schema, table_name, is_deferrable, initially_deferred,
+    _pg_yes(convalidated OR pg_get_constraintdef(_constraints.oid) NOT LIKE '% NOT ENFORCED') AS enforced,
     CASE contype WHEN 'p' THEN 'PRIMARY KEY' WHEN 'u' THEN 'UNIQUE' WHEN 'f' THEN 'FOREIGN KEY' ELSE 'CHECK' END AS constraint_type,
     CASE contype WHEN 'u' THEN _pg_yes(NOT indnullsnotdistinct) END AS nulls_distinct
 FROM _relations JOIN _constraints ON conrelid = rel LEFT JOIN pg_index ON indexrelid = conindid WHERE contype IN ('p', 'u', 'f', 'c')

@@ -1,5 +1,6 @@
 //! Functions that tell about an object given by its oid. An unknown oid gives NULL.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -13,7 +14,7 @@ use isochrone_types::{Datum, Error, EvalContext, Settings, Type};
 
 use crate::builtin_parameters;
 use crate::builtin_rows;
-use crate::constraints::{constraints, descriptions};
+use crate::constraints::{all_constraints, descriptions};
 use crate::functions::{found, oid};
 use crate::relations::{default_oid, filenode};
 use crate::standard::simple;
@@ -23,17 +24,17 @@ type Parts = BTreeMap<u32, (u32, String)>;
 
 fn parts(names: &Names) -> Parts {
     let of_table = |t| {
-        let named = constraints(t).map(|c| (c.oid, c.name));
+        let named = all_constraints(t).map(|c| (c.oid, c.name));
         named
-            .chain(t.triggers.list.iter().map(|trigger| (trigger.oid, &trigger.name)))
-            .chain(t.row_security.policies.iter().map(|policy| (policy.oid, &policy.name)))
+            .chain(t.triggers.list.iter().map(|trigger| (trigger.oid, Cow::from(&trigger.name))))
+            .chain(t.row_security.policies.iter().map(|policy| (policy.oid, Cow::from(&policy.name))))
             .chain(
                 t.columns
                     .iter()
                     .filter(|c| c.default.is_some())
-                    .map(move |c| (default_oid(t.oid, c.id), &c.name)),
+                    .map(move |c| (default_oid(t.oid, c.id), Cow::from(&c.name))),
             )
-            .map(move |(oid, name)| (oid, (t.oid, name.clone())))
+            .map(move |(oid, name)| (oid, (t.oid, name.into_owned())))
     };
     names.snapshot.tables_and_parts().flat_map(of_table).collect()
 }

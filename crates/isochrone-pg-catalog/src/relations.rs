@@ -150,9 +150,12 @@ pub(crate) fn table_attribute(s: &Source, table: &TableDescriptor, id: u32) -> R
         Generated::Never => ("", ""),
         Generated::ByDefault => ("d", ""),
         Generated::Always => ("a", ""),
-        Generated::Stored => ("", "s"),
+        Generated::Virtual if s.is_postgres_18() => ("", "v"),
+        // A dump of PostgreSQL 15 then restores the same values.
+        Generated::Stored | Generated::Virtual => ("", "s"),
     };
-    let mut row = attribute(s, table.oid, id, &c.name, c.ty, c.not_null);
+    let mut row =
+        attribute(s, table.oid, id, &c.name, c.ty, c.not_null || c.rejects_null() && s.is_postgres_18());
     let givers = s.names.snapshot.parents(table).filter(|parent| parent.position_of(&c.name).is_some());
     set!(s, row; attislocal: !table.inheritance.columns.contains(&id), attinhcount: givers.count() as i32);
     let letter = |byte| char::from(byte).to_string();
@@ -251,7 +254,7 @@ pub(crate) fn pg_index(s: &Source) -> Rows {
         };
         row!(s; indexrelid: index_oid(table.oid, i.id), indrelid: table.oid,
             indnatts: i.column_ids().count() as i16, indnkeyatts: i.columns.len() as i16,
-            indisunique: i.unique, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
+            indisunique: i.unique || i.without_overlaps, indnullsnotdistinct: i.nulls_equal, indisprimary: i.is_primary(),
             indisreplident: table.replication.identity == Identity::Index(i.id), indisclustered: i.clustered,
             indisexclusion: i.is_exclusion(),
             indimmediate: !i.deferrable, indisready: true, indislive: true,

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::type_names::format_type;
 use isochrone_catalog::{Names, builtin};
@@ -72,6 +73,15 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("numeric_precision_radix", 2) => facet(|ty| numeric(ty)[1]),
         ("numeric_scale", 2) => facet(|ty| numeric(ty)[2]),
         ("datetime_precision", 2) => facet(second_digits),
+        // PostgreSQL 15 has no such names.
+        ("not_null_name", 2) => simple(&[Oid, Int4], Type::Name, move |a, _| {
+            let table = &names
+                .snapshot
+                .table_by_oid(oid(&a[0]))
+                .filter(|_| names.dialect != Dialect::Postgres15)?
+                .table;
+            table.not_null_name(table.position(a[1].as_i64()? as u32)?)
+        }),
         ("interval_type", 2) => simple(&[Oid, Int4], Text, |a, _| {
             Some(
                 modified(a)

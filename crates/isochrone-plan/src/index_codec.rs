@@ -61,14 +61,25 @@ impl IndexCodec {
         at: usize,
         catalog: &dyn CatalogView,
     ) -> Result<IndexCodec, Error> {
+        IndexCodec::with_formulas(table, at, &|text, yields| Formula::fixed(catalog, table, text, yields))
+    }
+
+    /// The same for an index that has no expression and no predicate.
+    pub(crate) fn of_columns(table: &Arc<TableDescriptor>, at: usize) -> Result<IndexCodec, Error> {
+        IndexCodec::with_formulas(table, at, &|_, _| Err(Error::internal("the index has an expression")))
+    }
+
+    fn with_formulas(
+        table: &Arc<TableDescriptor>,
+        at: usize,
+        formula: &dyn Fn(&str, Yields<'_>) -> Result<Formula, Error>,
+    ) -> Result<IndexCodec, Error> {
         let index = &table.indexes[at];
         let key =
             |(n, (id, descending)): (usize, &(u32, bool))| match (index.expression(n), table.position(*id)) {
-                (Some((text, ty)), _) => Ok((
-                    KeySource::Computed(Formula::fixed(catalog, table, text, Yields::Any(*ty))?),
-                    *ty,
-                    *descending,
-                )),
+                (Some((text, ty)), _) => {
+                    Ok((KeySource::Computed(formula(text, Yields::Any(*ty))?), *ty, *descending))
+                }
                 (None, Some(at)) => Ok((KeySource::Column(at), table.columns[at].ty, *descending)),
                 (None, None) => Err(Error::internal("a key column is missing")),
             };
@@ -84,11 +95,7 @@ impl IndexCodec {
                 .collect(),
             layout: index.method.is_inverted().then(|| table.layout(index)),
             keys: index.columns.iter().enumerate().map(key).collect::<Result<_, _>>()?,
-            predicate: index
-                .predicate
-                .as_ref()
-                .map(|text| Formula::fixed(catalog, table, text, Yields::Condition))
-                .transpose()?,
+            predicate: index.predicate.as_ref().map(|text| formula(text, Yields::Condition)).transpose()?,
         })
     }
 

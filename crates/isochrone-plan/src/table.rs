@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_base::entry;
 use isochrone_base::keyspace::index_prefix;
-use isochrone_catalog::descriptor::{Generated, IndexDescriptor, ROW_ID, TableDescriptor};
+use isochrone_catalog::descriptor::{IndexDescriptor, ROW_ID, TableDescriptor};
 use isochrone_catalog::former_key;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::{RowCodec, key_loses};
@@ -18,7 +18,7 @@ use isochrone_types::{Datum, Error, Type};
 use crate::Cascade;
 use crate::bind::formula::{Formula, Yields};
 use crate::expr::{Expr, Kind};
-use crate::hierarchy::{Members, PartitionCheck, keeps_constraints};
+use crate::hierarchy::{Members, PartitionCheck, is_hierarchy, keeps_constraints};
 use crate::index_codec::IndexCodec;
 use crate::writes::exclusion::Exclusion;
 use crate::writes::references::Link;
@@ -49,10 +49,10 @@ pub struct TableReader {
     covering: bool,
 }
 
-/// Is the column at this position NOT NULL, or part of the primary key?
+/// Is the column at this position stored and NOT NULL, or part of the primary key?
 pub(crate) fn never_null(table: &TableDescriptor, at: usize) -> bool {
     let column = &table.columns[at];
-    (column.not_null || table.primary.columns.iter().any(|(id, _)| *id == column.id))
+    (column.not_null && !column.is_virtual() || table.primary.columns.iter().any(|(id, _)| *id == column.id))
         && keeps_constraints(table)
 }
 
@@ -234,8 +234,10 @@ pub struct TableWriter {
     pub row_id: Option<usize>,
     /// Positions of columns that may not be NULL.
     pub not_null: Vec<usize>,
-    /// Generated columns, by position.
+    /// Stored generated columns, by position.
     pub generated: Vec<(usize, Formula)>,
+    /// Virtual ones. A writer computes them only to check NOT NULL.
+    pub virtuals: Vec<(usize, Formula)>,
     /// Its own foreign keys that the statement concerns.
     pub parents: Vec<Arc<Link>>,
     /// Those that refer to it.
@@ -252,12 +254,15 @@ pub struct TableWriter {
 impl TableWriter {
     /// For a table. The planner adds its foreign keys.
     pub fn new(table: &Arc<TableDescriptor>, catalog: &dyn CatalogView) -> Result<TableWriter, Error> {
-        let mut generated = Vec::new();
+        let (mut generated, mut virtuals) = (Vec::new(), Vec::new());
         for (at, column) in table.columns.iter().enumerate() {
-            if let (Generated::Stored, Some(text)) = (column.generated, &column.default) {
-                generated.push((at, Formula::fixed(catalog, table, text, Yields::Column(column))?));
+            if let Some(text) = column.default.as_ref().filter(|_| column.is_generated()) {
+                let list = if column.is_virtual() { &mut virtuals } else { &mut generated };
+                list.push((at, Formula::fixed(catalog, table, text, Yields::Column(column))?));
             }
         }
+        let is_required =
+            |at: &usize| never_null(table, *at) || table.columns[*at].rejects_null() && !is_hierarchy(table);
         Ok(TableWriter {
             rows: RowCodec::for_writes(table, catalog)?,
             indexes: (0..table.indexes.len())
@@ -266,9 +271,10 @@ impl TableWriter {
             exclusions: Exclusion::all(table, catalog)?,
             stamp: isochrone_catalog::stamp::position(table),
             row_id: table.columns.iter().position(|column| column.hidden && column.name == ROW_ID),
-            not_null: (0..table.columns.len()).filter(|at| never_null(table, *at)).collect(),
+            not_null: (0..table.columns.len()).filter(is_required).collect(),
             table: table.clone(),
             generated,
+            virtuals,
             parents: Vec::new(),
             children: Vec::new(),
             cascades: BTreeMap::new(),
@@ -279,7 +285,7 @@ impl TableWriter {
 
     /// These positions, and those of the generated columns that change with them.
     pub fn with_generated(&self, mut changed: BTreeSet<usize>) -> BTreeSet<usize> {
-        for (at, formula) in &self.generated {
+        for (at, formula) in self.generated.iter().chain(&self.virtuals) {
             if !formula.reads().is_disjoint(&changed) {
                 changed.insert(*at);
             }

@@ -133,7 +133,12 @@ impl TestStore {
 
     /// Raises the cluster version to the newest.
     pub fn finish_upgrade(&self) {
-        self.link.shards.local.shards().raise_version(version::NEWEST).expect("memory does not fail");
+        self.raise_version(version::NEWEST);
+    }
+
+    /// Raises the cluster version to this one.
+    pub fn raise_version(&self, version: u32) {
+        self.link.shards.local.shards().raise_version(version).expect("memory does not fail");
     }
 
     /// Cuts this node off from the other gateways, or joins it again. It still reaches the shards, but its

@@ -45,10 +45,13 @@ const STORES_INCLUDED: u8 = 140;
 const RELABELED: u8 = 141;
 /// Since cluster version [`isochrone_base::version::OPAQUE_ROW_IDS`].
 const FORMER_KEY: u8 = 150;
+/// Since cluster version [`isochrone_base::version::POSTGRES_18`], as the next.
+const NOT_NULL: u8 = 160;
+const WITHOUT_OVERLAPS: u8 = 161;
 
 /// By their stored numbers.
-const GENERATED: [Generated; 4] =
-    [Generated::Never, Generated::ByDefault, Generated::Always, Generated::Stored];
+const GENERATED: [Generated; 5] =
+    [Generated::Never, Generated::ByDefault, Generated::Always, Generated::Stored, Generated::Virtual];
 const ACTIONS: [ReferentialAction; 5] = {
     use ReferentialAction::*;
     [NoAction, Restrict, Cascade, SetNull, SetDefault]
@@ -105,6 +108,12 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
             out.extend([tuning.storage, tuning.compression].map(Option::unwrap_or_default));
             put_pairs(out, &tuning.parameters);
         });
+        record(NOT_NULL, n, &|out| {
+            let constraint = &column.not_null_constraint;
+            put_flags(out, [constraint.not_valid, constraint.no_inherit, constraint.is_inherited]);
+            put_opt_str(out, constraint.name.as_deref());
+            put_opt_str(out, constraint.comment.as_deref());
+        });
         record(COLUMN, n, &|out| {
             put_choice(out, &GENERATED, column.generated);
             put_opt_str(out, column.comment.as_deref());
@@ -123,6 +132,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
         });
         record(STORES_INCLUDED, n, &|out| put_flags(out, [index.stores_included]));
         record(EXCLUSION, n, &|out| index.exclusion.iter().for_each(|operator| put_str(out, operator)));
+        record(WITHOUT_OVERLAPS, n, &|out| put_flags(out, [index.without_overlaps]));
         record(INDEX_PARAMETERS, n, &|out| put_pairs(out, &index.parameters));
         record(INDEX_TUNING, n, &|out| {
             put_flags(out, [index.clustered]);
@@ -147,7 +157,7 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     record(PARAMETERS, 0, &|out| put_pairs(out, &table.parameters));
     for (n, check) in table.checks.iter().enumerate() {
         record(CHECK, n, &|out| {
-            put_flags(out, [check.not_valid, check.no_inherit]);
+            put_flags(out, [check.not_valid, check.no_inherit, check.not_enforced]);
             put_opt_str(out, check.comment.as_deref());
         });
     }
@@ -177,6 +187,14 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
                 let column = table.columns.get_mut(n).ok_or_else(misplaced)?;
                 column.generated = get_choice(r, &GENERATED)?;
                 column.comment = get_opt_str(r)?;
+            }
+            (NOT_NULL, n) => {
+                let constraint = &mut table.columns.get_mut(n).ok_or_else(misplaced)?.not_null_constraint;
+                [constraint.not_valid, constraint.no_inherit, constraint.is_inherited] = get_flags(r)?;
+                (constraint.name, constraint.comment) = (get_opt_str(r)?, get_opt_str(r)?);
+            }
+            (WITHOUT_OVERLAPS, n @ 1..) => {
+                [table.indexes.get_mut(n - 1).ok_or_else(misplaced)?.without_overlaps] = get_flags(r)?
             }
             (COLLATION, n) => table.columns.get_mut(n).ok_or_else(misplaced)?.collation = get_collation(r)?,
             (RELABELED, n) => [table.columns.get_mut(n).ok_or_else(misplaced)?.is_relabeled] = get_flags(r)?,
@@ -229,7 +247,7 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             }
             (CHECK, n) => {
                 let check = table.checks.get_mut(n).ok_or_else(misplaced)?;
-                [check.not_valid, check.no_inherit] = get_flags(r)?;
+                [check.not_valid, check.no_inherit, check.not_enforced] = get_flags(r)?;
                 check.comment = get_opt_str(r)?;
             }
             (FOREIGN_KEY, n) if n == table.foreign_keys.len() => table.foreign_keys.push(get_foreign_key(r)?),
@@ -415,7 +433,10 @@ fn get_partitions(r: &mut Reader) -> Result<Partitions, DecodeError> {
 }
 
 fn put_foreign_key(out: &mut Vec<u8>, key: &ForeignKeyDescriptor) {
-    put_flags(out, [key.match_full, key.deferrable, key.deferred, key.not_valid]);
+    put_flags(
+        out,
+        [key.match_full, key.deferrable, key.deferred, key.not_valid, key.not_enforced, key.has_period],
+    );
     put_str(out, &key.name);
     let head = [key.oid, key.parent, key.parent_index, key.columns.len() as u32];
     for number in head.into_iter().chain(key.columns.iter().flat_map(|(child, parent)| [*child, *parent])) {
@@ -428,12 +449,14 @@ fn put_foreign_key(out: &mut Vec<u8>, key: &ForeignKeyDescriptor) {
 }
 
 fn get_foreign_key(r: &mut Reader) -> Result<ForeignKeyDescriptor, DecodeError> {
-    let [match_full, deferrable, deferred, not_valid] = get_flags(r)?;
+    let [match_full, deferrable, deferred, not_valid, not_enforced, has_period] = get_flags(r)?;
     Ok(ForeignKeyDescriptor {
         match_full,
         deferrable,
         deferred,
         not_valid,
+        not_enforced,
+        has_period,
         name: get_str(r)?,
         oid: r.u32()?,
         parent: r.u32()?,

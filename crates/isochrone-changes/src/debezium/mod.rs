@@ -178,7 +178,7 @@ impl Shape {
         let writer = Writer { settings, nests_arrays: !envelopes.with_schema };
 
         let field = |at: usize| Field::new(at, &descriptor.columns[at], &writer);
-        let fields = descriptor.visible_positions().map(field).collect::<Result<Vec<_>, _>>()?;
+        let fields = descriptor.stored_positions().map(field).collect::<Result<Vec<_>, _>>()?;
         // A deferrable primary key is one of the other indexes.
         let deferrable = descriptor.indexes.iter().find(|index| index.primary);
         let positions = descriptor.key_positions(deferrable.unwrap_or(&descriptor.primary));

@@ -172,7 +172,7 @@ impl Effect {
                 .as_ref()
                 .or(change.new.as_ref())
                 .filter(|_| change.op == op && table.has_row_id())?;
-            table.visible_positions().for_each(|at| encode_value(&row[at], &mut bytes));
+            table.stored_positions().for_each(|at| encode_value(&row[at], &mut bytes));
             Some((table.oid, fnv64(&bytes)))
         };
         let deleted =

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use isochrone_base::hash::fnv64;
 use isochrone_base::{Key, Timestamp};
-use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::former_key;
 use isochrone_plan::hierarchy::PartitionCheck;
 use isochrone_types::datum::are_identical;
@@ -65,7 +65,7 @@ impl Step {
             }
             let column = &present.table.descriptor.columns[at];
             // Removing the row would lose a value that somebody has set since.
-            let is_lost = self.restored.is_none() && column.generated != Generated::Stored;
+            let is_lost = self.restored.is_none() && !column.is_generated();
             if is_lost || !self.added.contains(&column.name) {
                 return Ok(false);
             }

@@ -63,7 +63,7 @@ fn describe(present: Shown<'_>, restored: Shown<'_>) -> Result<Option<String>, E
     let equations = |terms: &[(String, String)], separator: &str| {
         Vec::from_iter(terms.iter().map(|(name, value)| format!("{name} = {value}"))).join(separator)
     };
-    let visible = |row| terms(row, |table| table.visible_positions().collect());
+    let visible = |row| terms(row, |table| table.stored_positions().collect());
     let key = equations(&terms(present, |table| table.key_positions(&table.primary))?, " AND ");
     let [from, to] = [present, restored].map(|row| row.map(|(table, _)| relation(&table.descriptor)));
     Ok(match (from, to) {

@@ -175,7 +175,7 @@ fn check_actions(actions: &[RelationAction]) -> Result<(), Error> {
             RelationAction::AddConstraint(key)
                 if matches!(
                     key.kind,
-                    ConstraintKind::Key { primary: true, .. }
+                    ConstraintKind::Key { primary: true, without_overlaps: false, .. }
                         | ConstraintKind::UsingIndex { primary: true, .. }
                 ) =>
             {

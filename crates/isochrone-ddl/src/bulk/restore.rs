@@ -37,7 +37,7 @@ use crate::bulk::rewrite::{Reader, finish_load};
 use crate::dependents::definitions::{self, Part};
 use crate::dependents::uses;
 use crate::hierarchy::inherit::keep_parents;
-use crate::tables::alter::verify_check;
+use crate::tables::constraints::verify_check;
 use crate::tables::foreign_key;
 use crate::{Action, DdlContext, Loader, Target, access, sequence};
 
@@ -203,6 +203,8 @@ impl Earlier {
                 (new.id, new.domain) == (old.id, old.domain)
                     && (new.ty == old.ty || new.hidden && old.hidden)
                     && new.not_null <= old.not_null
+                    && new.is_virtual() == old.is_virtual()
+                    && (!new.is_virtual() || new.default == old.default)
             });
         let were_checked = table
             .checks

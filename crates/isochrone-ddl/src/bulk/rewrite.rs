@@ -10,8 +10,8 @@ use isochrone_catalog::rows::{BATCH_ROWS, RowCodec, index_range};
 use isochrone_exec::constraints::exclusion::Search;
 use isochrone_exec::constraints::unique::UniqueKey;
 use isochrone_gateway::locks::Mode;
-use isochrone_kv::{Isolation, KvTxn, Lock, ScanOptions, TxnOptions};
-use isochrone_plan::bind::formula::Formula;
+use isochrone_kv::{Isolation, KvTxn, Lock, Page, ScanOptions, TxnOptions};
+use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::hierarchy::Guarantees;
 use isochrone_plan::table::TableReader;
 use isochrone_plan::writes::exclusion::Exclusion;
@@ -127,6 +127,23 @@ impl Reader {
         read.await.map_err(kv_error)
     }
 
+    /// Reads the start of a range in the same way.
+    pub async fn page(
+        &mut self,
+        ctx: &mut DdlContext<'_>,
+        range: &KeyRange,
+        rows_max: usize,
+    ) -> Result<Page, Error> {
+        ctx.check_hold()?;
+        let options = ScanOptions { rows_max, ..PAGE };
+        let page = match &mut self.source {
+            Source::Snapshot => ctx.txn.peek_scan(range, options).await,
+            Source::Newest => ctx.txn.peek_scan_newest(range, options).await.map(|(page, _)| page),
+            Source::Aside(aside) => aside.peek_scan(range, options).await,
+        };
+        page.map_err(kv_error)
+    }
+
     /// The next rows, [`BATCH_ROWS`] at most.
     pub async fn next(&mut self, ctx: &mut DdlContext<'_>) -> Result<Option<Vec<Vec<Datum>>>, Error> {
         let Some(rows) = self.next_stored(ctx, BATCH_ROWS).await? else { return Ok(None) };
@@ -140,14 +157,7 @@ impl Reader {
         rows_max: usize,
     ) -> Result<Option<Vec<(Bytes, Value)>>, Error> {
         let Some(range) = self.rest.take() else { return Ok(None) };
-        ctx.check_hold()?;
-        let options = ScanOptions { rows_max, ..PAGE };
-        let page = match &mut self.source {
-            Source::Snapshot => ctx.txn.peek_scan(&range, options).await,
-            Source::Newest => ctx.txn.peek_scan_newest(&range, options).await.map(|(page, _)| page),
-            Source::Aside(aside) => aside.peek_scan(&range, options).await,
-        };
-        let page = page.map_err(kv_error)?;
+        let page = self.page(ctx, &range, rows_max).await?;
         self.rest = page.rest;
         if self.rest.is_some() {
             tokio::task::yield_now().await;
@@ -307,7 +317,12 @@ pub(crate) async fn check_not_null(
     let open = {
         let view = ctx.query.view(ctx.names());
         let guarantees = Guarantees::of(&view, table);
-        Vec::from_iter(columns.iter().copied().filter(|at| !guarantees.exclude_null(*at)))
+        Vec::from_iter(
+            columns
+                .iter()
+                .copied()
+                .filter(|at| table.columns[*at].is_virtual() || !guarantees.exclude_null(*at)),
+        )
     };
     if open.is_empty() {
         return Ok(());
@@ -316,11 +331,22 @@ pub(crate) async fn check_not_null(
         rehearsal.unchecked.insert(table.oid);
         return Ok(());
     }
-    let (decoder, mut row) = (decoder_of(table, open.clone())?, vec![Datum::Null; table.columns.len()]);
+    let (mut read, mut virtuals) = (open.clone(), Vec::new());
+    for (at, column) in open.iter().map(|at| (*at, &table.columns[*at])) {
+        if let Some(text) = column.default.as_ref().filter(|_| column.is_virtual()) {
+            let formula = ctx.formula(table, text, Yields::Column(column))?;
+            read.extend(formula.reads());
+            virtuals.push((at, formula));
+        }
+    }
+    let (decoder, mut row) = (decoder_of(table, read)?, vec![Datum::Null; table.columns.len()]);
     let mut reader = Reader::new(ctx, table).await?;
     while let Some(rows) = reader.next_stored(ctx, BATCH_ROWS).await? {
         for (key, value) in &rows {
             decoder.decode_into(key, value, &mut row)?;
+            for (at, formula) in &virtuals {
+                row[*at] = formula.compute(&row, ctx.settings)?;
+            }
             if let Some(at) = open.iter().find(|at| row[**at].is_null()) {
                 return Err(contains_null(table, *at));
             }

@@ -314,7 +314,10 @@ impl Tracer<'_> {
         {
             self.refer_to(collation.oid());
         }
-        for key in table.foreign_keys.iter().filter(|key| old.foreign_keys.iter().all(|k| k.oid != key.oid)) {
+        for key in &table.foreign_keys {
+            if old.foreign_keys.iter().any(|k| k.oid == key.oid && k.not_enforced == key.not_enforced) {
+                continue;
+            }
             for referenced in self.with_partitions(key.parent) {
                 self.add_here(Class::Object, referenced, Lock::Share);
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{BoundText, is_bound};
-use isochrone_catalog::descriptor::{Generated, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::descriptor::{TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::links::Link;
 use isochrone_catalog::routines::{BodyNames, Routine};
 use isochrone_catalog::{CatalogSnapshot, Names};
@@ -154,8 +154,7 @@ impl<'a> Definition<'a> {
             (Part::Column(id), Some(table))
                 if let Some(c) = table.column(id).filter(|_| !table.name.is_empty()) =>
             {
-                let part =
-                    if c.generated == Generated::Stored { "column" } else { "default value for column" };
+                let part = if c.is_generated() { "column" } else { "default value for column" };
                 format!("{part} {} of {holder}", c.name)
             }
             (Part::Index(id, _), Some(table))
@@ -203,7 +202,7 @@ impl<'a> Definition<'a> {
             Part::Column(_) if is_domain => {
                 return types::remove(ctx, [Type::nth_domain(old.oid)].into(), true).await;
             }
-            Part::Column(id) if let Some(c) = old.column(id).filter(|c| c.generated == Generated::Stored) => {
+            Part::Column(id) if let Some(c) = old.column(id).filter(|c| c.is_generated()) => {
                 view::drop_readers(ctx, old.oid, id).await?;
                 return column::remove(ctx, old, &c.name, false, true).await;
             }

@@ -13,7 +13,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::relatives::{Table, column_named, mismatch, wrong_object};
-use super::{clones, indexes, inherit, keys};
+use super::{clones, identity, indexes, inherit, keys};
 use crate::bulk::rewrite::Reader;
 use crate::{DdlContext, wrong_kind};
 
@@ -84,6 +84,11 @@ pub(super) async fn add_partition(
         record.columns = next.columns.iter().filter(|c| !c.hidden).map(|c| c.id).collect();
         record.checks = parent.checks.iter().map(|check| check.name.clone()).collect();
     })?;
+    for column in parent.columns.iter().filter(|column| column.is_identity()) {
+        if ctx.follows_postgres_18() {
+            identity::hand_down(ctx, column, &[child]).await?;
+        }
+    }
     for id in Vec::from_iter(parent.named_indexes().map(|index| index.id)) {
         indexes::hand_down(ctx, parent.oid, id, vec![child], false).await?;
     }
@@ -143,7 +148,7 @@ async fn verify_rows(
 fn referring(ctx: &DdlContext<'_>, partition: &Table) -> Vec<(Table, ForeignKeyDescriptor)> {
     let catalog = ctx.catalog();
     let keys = catalog.partition_ancestors(partition).flat_map(|ancestor| catalog.referring(ancestor.oid));
-    keys.map(|(table, key)| (table.clone(), key.clone())).collect()
+    keys.filter(|(_, key)| !key.not_enforced).map(|(table, key)| (table.clone(), key.clone())).collect()
 }
 
 /// DETACH PARTITION. CONCURRENTLY is one transaction too: its session waits for locks without queueing.
@@ -181,6 +186,7 @@ pub(crate) async fn detach(
             ctx.edit_table(table, |next| next.triggers.list.retain(|trigger| trigger.oid != oid))?;
         }
     }
+    identity::release(ctx, &child)?;
     inherit::unlink(ctx, &child, parent.oid)
 }
 
@@ -199,7 +205,7 @@ async fn check_unreferenced(
             let Some(values) = link.of_child(&row, ctx.settings)? else { continue };
             let Some(entry) = link.parent_key(&values)? else { continue };
             if leaving.iter().any(|range| range.contains(&entry))
-                && (!key.not_valid || referenced.get(ctx, &entry).await?.is_some())
+                && (!key.not_valid || key.has_period || referenced.get(ctx, &entry).await?.is_some())
             {
                 let mut error = link.violation(Side::Parent, &values, ctx.settings);
                 error.message = format!(

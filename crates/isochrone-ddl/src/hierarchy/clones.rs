@@ -13,7 +13,7 @@ use isochrone_types::{Error, Type};
 
 use super::relatives::{Table, column_in, invalid_object};
 use crate::tables::create_table::{WantedCheck, add_checks, constraint_name};
-use crate::tables::{alter, foreign_key};
+use crate::tables::{constraints, foreign_key};
 use crate::{DdlContext, trigger};
 
 /// Refuses a table's own check as a stand-in for one with the same condition.
@@ -21,10 +21,12 @@ pub(super) fn check_mergeable(
     table: &Table,
     own: &CheckDescriptor,
     may_be_invalid: bool,
+    is_enforced: bool,
 ) -> Result<(), Error> {
     let attribute = match own {
         CheckDescriptor { no_inherit: true, .. } => "NO INHERIT",
-        CheckDescriptor { not_valid: true, .. } if !may_be_invalid => "NOT VALID",
+        CheckDescriptor { not_enforced: true, .. } if is_enforced => "NOT ENFORCED",
+        CheckDescriptor { not_valid: true, .. } if is_enforced && !may_be_invalid => "NOT VALID",
         _ => return Ok(()),
     };
     let (name, table) = (&own.name, &table.name);
@@ -48,13 +50,18 @@ pub(super) async fn inherit_check(
             && ctx.is_same_expression([(&child, &own.expr), (parent, &check.expr)], Type::Bool)
     });
     if let Some(own) = own {
-        check_mergeable(&child, own, not_valid)?;
+        check_mergeable(&child, own, not_valid, !check.not_enforced)?;
         ctx.notice("00000", format!("merging constraint \"{}\" with inherited definition", own.name));
     } else {
         let sql = ctx.translate(Site::Row(parent, Type::Bool), &check.expr, &child)?;
-        let wanted = WantedCheck { name: Some(check.name.clone()), sql, no_inherit: false };
+        let wanted = WantedCheck {
+            name: Some(check.name.clone()),
+            sql,
+            no_inherit: false,
+            not_enforced: check.not_enforced,
+        };
         add_checks(ctx, &mut next, vec![wanted], not_valid)?;
-        alter::verify_check(ctx, &child, &next.checks[child.checks.len()]).await?;
+        constraints::verify_check(ctx, &child, &next.checks[child.checks.len()]).await?;
     }
     if own.is_none() || parent.is_partitioned() {
         next.inheritance.checks.insert(check.name.clone());
@@ -97,6 +104,7 @@ pub(super) async fn hand_down_foreign_key(
                 oid: key.oid,
                 name: key.name.clone(),
                 comment: None,
+                not_valid: own.not_valid || key.not_valid,
                 ..(*own).clone()
             };
             renamed == clone && !child.inheritance.clones.contains_key(&own.oid)

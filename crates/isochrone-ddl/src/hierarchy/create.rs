@@ -13,10 +13,11 @@ use isochrone_syntax::ast::{ColumnDefinition, ConstraintKind, CreateTable, Parti
 use isochrone_types::{Error, SqlState, Type};
 
 use super::relatives::{Table, check_alike, column_named, invalid_object, mismatch};
-use super::{attach, clones, inherit, keys};
+use super::{attach, clones, inherit, keys, not_null};
 use crate::DdlContext;
 use crate::tables::column::column_at;
-use crate::tables::create_table::{Parts, WantedKey, check_columns, duplicate_column};
+use crate::tables::create_table::{Parts, check_columns, duplicate_column};
+use crate::tables::keys::WantedKey;
 
 /// The parents of a new table. It may have none.
 pub(crate) struct Lineage<'a> {
@@ -27,9 +28,15 @@ pub(crate) struct Lineage<'a> {
 }
 
 /// What a child takes of a column, apart from its default. An identity is not inherited.
-pub(super) fn inherited_column(column: &ColumnDescriptor) -> ColumnDescriptor {
+pub(super) fn inherited_column(
+    ctx: &DdlContext<'_>,
+    parent: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> ColumnDescriptor {
     let ColumnTuning { storage, compression, .. } = column.tuning;
     ColumnDescriptor {
+        not_null: column.hands_down_not_null(),
+        not_null_constraint: not_null::inherited(ctx, parent, column),
         default: None,
         missing: None,
         comment: None,
@@ -52,7 +59,15 @@ fn invalid_column(name: &str, why: &str) -> Error {
 /// Adds another definition of a column to the first, apart from its default.
 fn merge(first: &mut ColumnDescriptor, other: &ColumnDescriptor) -> Result<(), Error> {
     check_alike(first, other)?;
-    first.not_null |= other.not_null;
+    if first.not_null && other.not_null_constraint.no_inherit {
+        let message =
+            format!("cannot define not-null constraint with NO INHERIT on column \"{}\"", other.name);
+        return Err(mismatch(message).with_detail("The column has an inherited not-null constraint."));
+    }
+    // The name of the first parent wins over those of the others, and the table's own over all.
+    if other.not_null && !(first.not_null && other.not_null_constraint.is_inherited) {
+        (first.not_null, first.not_null_constraint) = (true, other.not_null_constraint.clone());
+    }
     let (ours, theirs) = (&mut first.tuning, &other.tuning);
     for (ours, theirs) in [(&mut ours.storage, theirs.storage), (&mut ours.compression, theirs.compression)] {
         if theirs.is_some_and(|theirs| *ours.get_or_insert(theirs) != theirs) {
@@ -90,18 +105,24 @@ impl<'a> Lineage<'a> {
     }
 
     /// Takes the constraints that PARTITION OF lists for one of the parent's columns.
-    pub fn column_options(&self, def: &ColumnDefinition, parts: &mut Parts) -> Result<(), Error> {
+    pub fn column_options(
+        &self,
+        ctx: &DdlContext<'_>,
+        def: &ColumnDefinition,
+        parts: &mut Parts,
+    ) -> Result<(), Error> {
         let parent = self.parents.first().ok_or_else(|| Error::internal("a column has no type"))?;
         if parts.columns.iter().any(|column| column.name == def.name) {
             return Err(duplicate_column(&def.name));
         }
-        let mut column = inherited_column(&parent.columns[column_at(parent, &def.name)?]);
-        column.generated = Generated::Never;
+        let mut column = inherited_column(ctx, parent, &parent.columns[column_at(parent, &def.name)?]);
+        (column.generated, column.not_null, column.not_null_constraint) =
+            (Generated::Never, false, Default::default());
         for constraint in &def.constraints {
-            if matches!(constraint.kind, ConstraintKind::Identity(_) | ConstraintKind::Generated(_)) {
-                return Err(Error::unsupported("GENERATED for the column of a partition"));
+            if matches!(constraint.kind, ConstraintKind::Identity(_)) {
+                return Err(Error::unsupported("an identity for the column of a partition"));
             }
-            parts.column_constraint(&mut column, constraint)?;
+            parts.column_constraint(ctx, &mut column, constraint)?;
         }
         parts.columns.push(column);
         Ok(())
@@ -123,7 +144,19 @@ impl<'a> Lineage<'a> {
                 ctx.notice("00000", format!("merging column \"{}\" with inherited definition", column.name));
             }
             merge(first, column)?;
-            if first.generated != Generated::Stored {
+            if column.is_generated() {
+                // Earlier releases refused a generated column in a partition.
+                let is_refused = !first.is_generated() && self.create.partition_of.is_some();
+                if is_refused || inherit::check_generation(ctx, column, first).is_err() {
+                    let why = if first.is_generated() {
+                        "of another kind in the parent"
+                    } else {
+                        "not generated in the parent"
+                    };
+                    return Err(invalid_column(&column.name, &format!("is {why}")));
+                }
+            }
+            if column.is_generated() || !first.is_generated() {
                 (first.generated, first.default) = (column.generated, column.default.clone());
             } else if self.has_own_default(parts, column) {
                 return Err(invalid_column(&column.name, "is generated in the parent, and takes no default"));
@@ -150,8 +183,10 @@ impl<'a> Lineage<'a> {
 
     fn parents_columns(&self, ctx: &mut DdlContext<'_>) -> Result<Vec<ColumnDescriptor>, Error> {
         let mut all = Vec::<ColumnDescriptor>::new();
-        for column in self.parents.iter().flat_map(|p| &p.columns).filter(|c| !c.hidden).map(inherited_column)
-        {
+        let visible =
+            self.parents.iter().flat_map(|parent| parent.visible_positions().map(move |at| (parent, at)));
+        for (parent, at) in visible {
+            let column = inherited_column(ctx, parent, &parent.columns[at]);
             let Some(first) = all.iter_mut().find(|first| first.name == column.name) else {
                 all.push(column);
                 check_columns(all.len())?;

@@ -16,7 +16,7 @@ use super::relatives::{Table, column_in, invalid_object, invalid_table};
 use crate::DdlContext;
 use crate::bulk::rewrite::fill_index;
 use crate::indexes::{index, index_keys};
-use crate::tables::create_table::WantedKey;
+use crate::tables::keys::WantedKey;
 use crate::tables::{alter, expressions};
 
 fn index_of(table: &TableDescriptor, id: u32) -> Result<&IndexDescriptor, Error> {
@@ -36,12 +36,12 @@ fn is_equivalent(
             (column.map(|column| column.name.clone()), options.class, collation)
         };
         let flags =
-            [i.unique, i.is_exclusion(), i.nulls_equal, i.deferrable, i.deferred, i.predicate.is_some()];
+            [i.unique, i.without_overlaps, i.nulls_equal, i.deferrable, i.deferred, i.predicate.is_some()];
         (i.method, flags, i.columns.len(), Vec::from_iter(i.column_ids().enumerate().map(key)))
     };
     let mut texts = ours.texts().zip(theirs.texts());
     (ours.constraint || !theirs.constraint)
-        && !ours.is_exclusion()
+        && ours.exclusion == theirs.exclusion
         && ours.state == IndexState::Public
         && outline(child, ours) == outline(parent, theirs)
         && texts.all(|(a, b)| ctx.is_same_expression([(child, a), (parent, b)], Type::Text))
@@ -104,7 +104,7 @@ async fn build(
     child: &Table,
 ) -> Result<u32, Error> {
     ctx.state.deferred.refuse("CREATE INDEX", child, false)?;
-    if model.constraint {
+    if model.is_key() {
         alter::add_key(ctx, child.oid, WantedKey { comment: None, ..WantedKey::of(parent, model) }).await?;
         return Ok(ctx
             .table(child.oid)?
@@ -113,7 +113,12 @@ async fn build(
             .filter(|_| model.id != 0)
             .map_or(0, |index| index.id));
     }
-    let mut new = IndexDescriptor { comment: None, statistics: Default::default(), ..model.clone() };
+    let mut new = IndexDescriptor {
+        comment: None,
+        constraint_comment: None,
+        statistics: Default::default(),
+        ..model.clone()
+    };
     for id in new.columns.iter_mut().map(|key| &mut key.0).chain(&mut new.include).filter(|id| **id != 0) {
         *id = column_in(child, parent, *id)?;
     }

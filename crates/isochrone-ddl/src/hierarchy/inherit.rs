@@ -1,13 +1,14 @@
 //! ALTER TABLE .. INHERIT and NO INHERIT.
 
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_gateway::locks::Mode;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState, Type};
 
-use super::clones;
 use super::relatives::{Table, check_alike, column_named, inheritable_check, mismatch, wrong_object};
+use super::{clones, not_null};
 use crate::DdlContext;
+use crate::tables::column::column_at;
 
 /// Partitioning and INHERITS never meet in one hierarchy.
 fn check_plain(table: &Table) -> Result<(), Error> {
@@ -31,6 +32,26 @@ pub(super) fn check_parent(parent: &Table, is_repeated: bool) -> Result<(), Erro
     check_plain(parent)
 }
 
+/// Refuses a child's column that is generated in another way than the parent's. The expressions may differ.
+pub(super) fn check_generation(
+    ctx: &DdlContext<'_>,
+    ours: &ColumnDescriptor,
+    theirs: &ColumnDescriptor,
+) -> Result<(), Error> {
+    let why = match (ours.is_generated(), theirs.is_generated()) {
+        (false, true) => "in child table must be a generated column",
+        (true, true) if ours.generated != theirs.generated => {
+            "inherits from generated column of different kind"
+        }
+        // A reader of the parent would not compute a virtual one.
+        (true, false) if ours.is_virtual() || ctx.follows_postgres_18() => {
+            "in child table must not be a generated column"
+        }
+        _ => return Ok(()),
+    };
+    Err(mismatch(format!("column \"{}\" {why}", ours.name)))
+}
+
 /// Refuses a child that lacks a column or a check of its new parent (HI1).
 pub(super) fn check_fit(ctx: &DdlContext<'_>, child: &Table, parent: &Table) -> Result<(), Error> {
     let needs = |what: String| Err(mismatch(format!("\"{}\" needs {what}, like its parent", child.name)));
@@ -38,23 +59,18 @@ pub(super) fn check_fit(ctx: &DdlContext<'_>, child: &Table, parent: &Table) -> 
         let name = &theirs.name;
         let Some(ours) = column_named(child, name) else { return needs(format!("a column \"{name}\"")) };
         check_alike(ours, theirs)?;
-        if theirs.not_null && !ours.not_null {
+        if theirs.hands_down_not_null() && !ours.rejects_null() {
             return needs(format!("NOT NULL on column \"{name}\""));
         }
-        let texts = ours.default.as_deref().zip(theirs.default.as_deref());
-        if theirs.generated == Generated::Stored
-            && !(ours.generated == Generated::Stored
-                && texts.is_some_and(|(a, b)| ctx.is_same_expression([(child, a), (parent, b)], ours.ty)))
-        {
-            return needs(format!("the generation expression of column \"{name}\""));
-        }
+        not_null::check_fit(child, column_at(child, name)?, theirs)?;
+        check_generation(ctx, ours, theirs)?;
     }
     for theirs in parent.checks.iter().filter(|check| !check.no_inherit) {
         match child.checks.iter().find(|ours| ours.name == theirs.name) {
             Some(ours)
                 if ctx.is_same_expression([(child, &ours.expr), (parent, &theirs.expr)], Type::Bool) =>
             {
-                clones::check_mergeable(child, ours, theirs.not_valid)?
+                clones::check_mergeable(child, ours, theirs.not_valid, !theirs.not_enforced)?
             }
             _ => return needs(format!("check constraint \"{}\"", theirs.name)),
         }
@@ -113,6 +129,10 @@ pub(crate) fn keep_parents(child: &mut TableDescriptor, kept: &[&Table]) {
     record.parents = kept.iter().map(|parent| parent.oid).collect();
     record.columns.retain(|id| kept.iter().any(|parent| parent.column_like(child, *id).is_some()));
     record.checks.retain(|name| kept.iter().any(|parent| inheritable_check(parent, name).is_some()));
+    for column in &mut child.columns {
+        column.not_null_constraint.is_inherited &=
+            kept.iter().any(|parent| not_null::hands_down(parent, &column.name));
+    }
     (record.bound, record.indexes, record.clones) = Default::default();
     child.inheritance = record;
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use isochrone_catalog::descriptor::{
-    ColumnDescriptor, Generated, IndexDescriptor, PartitionBound, PartitionKey, PartitionKeyPart,
-    PartitionStrategy, RangeValue,
+    ColumnDescriptor, IndexDescriptor, PartitionBound, PartitionKey, PartitionKeyPart, PartitionStrategy,
+    RangeValue,
 };
 use isochrone_catalog::hierarchy::PartitionMap;
 use isochrone_plan::bind::formula::Yields;
@@ -78,7 +78,7 @@ fn key_part(ctx: &DdlContext<'_>, table: &Table, written: &IndexKey) -> Result<P
         return Err(invalid_table("a partition key cannot be of type record"));
     } else if reads.peek().is_none() {
         return Err(invalid_object("a partition key cannot be a constant"));
-    } else if reads.clone().any(|c| c.generated == Generated::Stored || c.hidden) {
+    } else if reads.clone().any(|c| c.is_generated() || c.hidden) {
         return Err(invalid_object("a partition key cannot use a generated column"));
     }
     let implied = match &options.expression {

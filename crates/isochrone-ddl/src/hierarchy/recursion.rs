@@ -13,12 +13,14 @@ use isochrone_syntax::ast::{ColumnAction, Constraint, ConstraintKind, RelationAc
 use isochrone_types::{Error, SqlState, Type};
 
 use super::create::inherited_column;
+use super::inherit::check_generation;
 use super::relatives::{
     Table, check_alike, column_named, inheritable_check, invalid_object, invalid_table, wrong_object,
 };
-use super::{clones, indexes, rules};
+use super::{clones, identity, indexes, not_null, rules};
 use crate::DdlContext;
 use crate::tables::column;
+use crate::tables::constraints::dropped_not_null;
 use crate::tables::create_table::Parts;
 
 /// What children inherit by name.
@@ -26,6 +28,8 @@ use crate::tables::create_table::Parts;
 enum Member<'a> {
     Column(&'a str),
     Check(&'a str),
+    /// By the name of its column.
+    NotNull(&'a str),
 }
 
 impl Member<'_> {
@@ -33,6 +37,7 @@ impl Member<'_> {
         match self {
             Member::Column(name) => column_named(table, name).is_some(),
             Member::Check(name) => inheritable_check(table, name).is_some(),
+            Member::NotNull(name) => not_null::hands_down(table, name),
         }
     }
 
@@ -43,6 +48,8 @@ impl Member<'_> {
                 column_named(table, name).is_none_or(|c| !table.inheritance.columns.contains(&c.id))
             }
             Member::Check(name) => !table.inheritance.checks.contains(name),
+            Member::NotNull(name) => column_named(table, name)
+                .is_none_or(|c| !c.hands_down_not_null() || table.is_not_null_local(c)),
         }
     }
 
@@ -53,6 +60,10 @@ impl Member<'_> {
                 table.inheritance.columns.retain(|inherited| Some(*inherited) != id);
             }
             Member::Check(name) => _ = table.inheritance.checks.remove(name),
+            Member::NotNull(name) => table
+                .position_of(name)
+                .into_iter()
+                .for_each(|at| crate::tables::not_null::make_local(table, at)),
         }
     }
 
@@ -60,6 +71,7 @@ impl Member<'_> {
         let (kind, name) = match self {
             Member::Column(name) => ("column", name),
             Member::Check(name) => ("constraint", name),
+            Member::NotNull(name) => ("NOT NULL on column", name),
         };
         invalid_table(format!("{kind} \"{name}\" of \"{}\" {why}", table.name))
     }
@@ -72,7 +84,7 @@ impl Member<'_> {
 
 const INHERITED: &str = "is inherited, so it follows the parent";
 
-fn not_only(table: &TableDescriptor) -> Error {
+pub(super) fn not_only(table: &TableDescriptor) -> Error {
     invalid_table(format!("this change of \"{}\" must reach its children too", table.name))
         .with_hint("Leave out ONLY.")
 }
@@ -89,7 +101,11 @@ pub(crate) async fn steps(
     mode: Mode,
 ) -> Result<Vec<Step>, Error> {
     let only = only && ctx.catalog().has_children(table.oid);
-    let steps = match steps_on_clones(ctx, table, action, only)? {
+    let special = match steps_on_not_null(ctx, table, action, only)? {
+        None => steps_on_clones(ctx, table, action, only)?,
+        steps => steps,
+    };
+    let steps = match special {
         Some(steps) => steps,
         None => targets(ctx, table, action, only)?.into_iter().map(|oid| (oid, action.clone())).collect(),
     };
@@ -101,11 +117,47 @@ pub(crate) async fn steps(
     Ok(steps)
 }
 
-async fn lock_child(ctx: &mut DdlContext<'_>, oid: u32, mode: Mode) -> Result<Table, Error> {
+pub(super) async fn lock_child(ctx: &mut DdlContext<'_>, oid: u32, mode: Mode) -> Result<Table, Error> {
     ctx.check_hold()?;
     ctx.names().require_owner(oid, Kind::Table)?;
     let table = ctx.lock_table_in(oid, mode).await?;
     ctx.state.deferred.refuse("ALTER TABLE", &table, false).map(|()| table)
+}
+
+/// The steps of an action that drops or renames a NOT NULL constraint. Children may have other names for it.
+fn steps_on_not_null(
+    ctx: &mut DdlContext<'_>,
+    table: &Table,
+    action: &RelationAction,
+    only: bool,
+) -> Result<Option<Vec<Step>>, Error> {
+    let drop = Box::new(ColumnAction::NotNull(false));
+    let at = match action {
+        RelationAction::DropConstraint { name, if_exists, .. } => {
+            dropped_not_null(ctx, table, name, *if_exists)
+        }
+        RelationAction::AlterColumn(name, change) if *change == drop && ctx.follows_postgres_18() => {
+            table.position_of(name)
+        }
+        RelationAction::RenameConstraint(name, _) => table.not_null_at(name),
+        _ => None,
+    };
+    let Some(column) = at.map(|at| &table.columns[at].name) else { return Ok(None) };
+    let (member, mut steps) = (Member::NotNull(column), Vec::new());
+    if !member.is_in(table) {
+        steps.push((table.oid, action.clone()));
+    } else if let RelationAction::RenameConstraint(name, _) = action {
+        for oid in sharing(ctx, table, member, only)? {
+            let heir = ctx.table(oid)?;
+            if heir.not_null_at(name).is_some_and(|at| heir.columns[at].name == *column) {
+                steps.push((oid, action.clone()));
+            }
+        }
+    } else {
+        let step = |oid| (oid, RelationAction::AlterColumn(column.clone(), drop.clone()));
+        steps.extend(losing(ctx, table, member, only)?.into_iter().map(step));
+    }
+    Ok(Some(steps))
 }
 
 /// The steps of an action on a key or a foreign key, which has another name in each partition.
@@ -115,10 +167,11 @@ fn steps_on_clones(
     action: &RelationAction,
     only: bool,
 ) -> Result<Option<Vec<Step>>, Error> {
-    use RelationAction::{AlterConstraint, DropConstraint, DropPrimaryKey};
+    use RelationAction::{AlterConstraint, DropConstraint, DropPrimaryKey, ValidateConstraint};
     let name = match action {
         DropConstraint { name, .. } | AlterConstraint(name, _) => name,
         DropPrimaryKey => &table.primary.name,
+        ValidateConstraint(name) if table.foreign_keys.iter().any(|key| key.name == *name) => name,
         _ => return Ok(None),
     };
     let (mut named, record) = (Vec::new(), &table.inheritance);
@@ -128,7 +181,7 @@ fn steps_on_clones(
                 ctx.table(oid)?.foreign_keys.iter().find(|k| k.oid == clone).map(|k| (oid, k.name.clone())),
             );
         }
-        record.clones.contains_key(&key.oid)
+        record.clones.contains_key(&key.oid) && !matches!(action, ValidateConstraint(_))
     } else if let Some(index) = table.named_indexes().find(|i| i.constraint && i.name == *name) {
         named.extend(indexes::family(ctx, table.oid, index.id).into_iter().map(|(oid, i)| (oid, i.name)));
         record.indexes.contains_key(&index.id)
@@ -147,6 +200,7 @@ fn steps_on_clones(
     let cascade = matches!(action, DropConstraint { cascade: true, .. });
     let step = |(oid, name)| match action {
         AlterConstraint(_, attributes) => (oid, AlterConstraint(name, *attributes)),
+        ValidateConstraint(_) => (oid, ValidateConstraint(name)),
         _ => (oid, DropConstraint { if_exists: false, name, cascade }),
     };
     Ok(Some(named.into_iter().map(step).collect()))
@@ -205,12 +259,23 @@ fn column_targets(
     only: bool,
 ) -> Result<Vec<u32>, Error> {
     let (member, catalog) = (Member::Column(name), ctx.catalog());
-    let is_required = |table: &Table| column_named(table, name).is_some_and(|column| column.not_null);
+    let is_required = |table: &Table| not_null::hands_down(table, name);
+    let is_shared =
+        |table: &Table| column_named(table, name).is_some_and(|c| identity::is_shared(ctx, table, c));
     match change {
         ColumnAction::Type(_) => {
             check_not_in_keys(ctx, table, name)?;
             // Foreign keys to a partitioned table are checked again when its partitions have the new type.
             Ok(sharing(ctx, table, member, only)?.into_iter().rev().collect())
+        }
+        ColumnAction::Expression(_) if !only => Ok(all(ctx, table).into_iter().rev().collect()),
+        ColumnAction::SetIdentity { .. } | ColumnAction::DropIdentity { .. } => {
+            let below = ctx.subtree(table.oid).into_iter().skip(1).filter(is_shared).map(|table| table.oid);
+            match Vec::from_iter(below.chain([table.oid])) {
+                _ if is_shared(table) => Err(member.refusal(table, "has the identity of its parent")),
+                oids if only && oids.len() > 1 => Err(not_only(table)),
+                oids => Ok(oids),
+            }
         }
         ColumnAction::DropExpression { .. } if only => {
             Err(Error::unsupported("DROP EXPRESSION for ONLY a table that has children"))
@@ -220,7 +285,7 @@ fn column_targets(
         ColumnAction::NotNull(false) if catalog.partition_parent(table).is_some_and(is_required) => {
             Err(member.refusal(table, "is NOT NULL in the parent"))
         }
-        ColumnAction::NotNull(_)
+        ColumnAction::NotNull(false)
         | ColumnAction::Default(_)
         | ColumnAction::Statistics(_)
         | ColumnAction::Storage(_)
@@ -257,7 +322,7 @@ fn losing(ctx: &mut DdlContext<'_>, table: &Table, member: Member, only: bool) -
     let (mut in_order, mut going, mut next) = (vec![table.oid], BTreeSet::from([table.oid]), 0);
     if member.comes_from_outside(ctx, table, &going) {
         return Err(member.refusal(table, INHERITED));
-    } else if only && table.is_partitioned() {
+    } else if only && table.is_partitioned() && !matches!(member, Member::NotNull(_)) {
         return Err(not_only(table));
     }
     while let Some(&parent) = in_order.get(next) {
@@ -291,7 +356,12 @@ fn redeclare_check(ctx: &mut DdlContext<'_>, table: &Table, new: &Constraint) ->
             "constraint \"{name}\" is inherited, so it cannot be NO INHERIT"
         )));
     }
-    clones::check_mergeable(table, old, new.attributes.not_valid)?;
+    if !new.attributes.is_enforced() && !old.not_enforced {
+        return Err(invalid_object(format!(
+            "constraint \"{name}\" is inherited, so it cannot be NOT ENFORCED"
+        )));
+    }
+    clones::check_mergeable(table, old, new.attributes.not_valid, new.attributes.is_enforced())?;
     ctx.notice("00000", format!("merging constraint \"{name}\" with inherited definition"));
     ctx.edit_table(table.oid, |next| Member::Check(name).make_local(next)).map(|()| true)
 }
@@ -303,17 +373,25 @@ pub(crate) async fn hand_down(
     action: &RelationAction,
     only: bool,
 ) -> Result<(), Error> {
-    use RelationAction::{AddColumn, AddConstraint, AlterColumn, Triggers};
+    use RelationAction::{
+        AddColumn, AddConstraint, AlterColumn, InheritConstraint, Triggers, ValidateConstraint,
+    };
     let new = ctx.table(old.oid)?;
     if only && new.is_partitioned() && new.foreign_keys.len() > old.foreign_keys.len() {
         return Err(wrong_object("the foreign key of a partitioned table cannot be added with ONLY"));
     }
     match action {
-        _ if !ctx.catalog().has_children(new.oid) => return Ok(()),
+        _ if !ctx.catalog().has_children(new.oid) && !matches!(action, InheritConstraint(..)) => {
+            return Ok(());
+        }
         Triggers(_, which) if new.is_partitioned() && !only => {
             return switch_triggers(ctx, &new, which).await;
         }
-        AddColumn { .. } | AddConstraint(_) | AlterColumn(..) => {}
+        AddColumn { .. }
+        | AddConstraint(_)
+        | AlterColumn(..)
+        | InheritConstraint(..)
+        | ValidateConstraint(_) => {}
         _ => return Ok(()),
     }
     for column in &new.columns {
@@ -321,10 +399,13 @@ pub(crate) async fn hand_down(
             _ if column.hidden => {}
             None if only => return Err(not_only(&new)),
             None => add_column(ctx, &new, column).await?,
-            Some(was) if column.not_null && !was.not_null => {
-                require_values(ctx, &new, &column.name, only).await?
+            Some(was) if column.is_identity() && !was.is_identity() => {
+                // The dumps of PostgreSQL 15 say ONLY.
+                if new.is_partitioned() && !only && ctx.follows_postgres_18() {
+                    identity::hand_down(ctx, column, &ctx.children(new.oid)).await?
+                }
             }
-            Some(_) => {}
+            Some(was) => not_null::follow(ctx, &new, [was, column], action, only).await?,
         }
     }
     for check in new.checks.iter().skip(old.checks.len()) {
@@ -348,7 +429,7 @@ pub(crate) async fn hand_down(
 }
 
 async fn add_column(ctx: &mut DdlContext<'_>, root: &Table, model: &ColumnDescriptor) -> Result<(), Error> {
-    if model.is_identity() {
+    if model.is_identity() && !(root.is_partitioned() && ctx.follows_postgres_18()) {
         return Err(invalid_table("an identity column cannot be added to a table that has children"));
     }
     let mut todo = VecDeque::from(ctx.children(root.oid));
@@ -356,6 +437,9 @@ async fn add_column(ctx: &mut DdlContext<'_>, root: &Table, model: &ColumnDescri
         let child = lock_child(ctx, oid, Mode::AccessExclusive).await?;
         if let Some(own) = column_named(&child, &model.name) {
             check_alike(own, model)?;
+            if own.is_virtual() || model.is_virtual() {
+                check_generation(ctx, own, model)?;
+            }
             let message =
                 format!("merging definition of column \"{}\" for child \"{}\"", own.name, child.name);
             ctx.notice("00000", message);
@@ -365,7 +449,11 @@ async fn add_column(ctx: &mut DdlContext<'_>, root: &Table, model: &ColumnDescri
         }
         let default =
             model.default.as_ref().map(|text| ctx.translate(Site::Row(root, model.ty), text, &child));
-        let new = ColumnDescriptor { default: default.transpose()?, ..inherited_column(model) };
+        let new = ColumnDescriptor {
+            default: default.transpose()?,
+            generated: model.generated,
+            ..inherited_column(ctx, root, model)
+        };
         column::append(ctx, &child, new, Parts::default()).await?;
         ctx.edit_table(oid, |next| {
             let id = next.column_like(root, model.id);
@@ -382,22 +470,6 @@ async fn add_check(ctx: &mut DdlContext<'_>, root: &Table, check: &CheckDescript
         lock_child(ctx, oid, Mode::AccessExclusive).await?;
         if clones::inherit_check(ctx, root, check, oid, check.not_valid).await? {
             todo.extend(ctx.children(oid));
-        }
-    }
-    Ok(())
-}
-
-/// Hands NOT NULL down. With `only`, partitions must have it already, and other children need not.
-async fn require_values(ctx: &mut DdlContext<'_>, root: &Table, name: &str, only: bool) -> Result<(), Error> {
-    if only && !root.is_partitioned() {
-        return Ok(());
-    }
-    for oid in all(ctx, root).into_iter().skip(1) {
-        let child = lock_child(ctx, oid, Mode::AccessExclusive).await?;
-        match column_named(&child, name) {
-            Some(own) if own.not_null => ctx.edit_table(oid, |_| {})?,
-            _ if only => return Err(not_only(root)),
-            _ => column::alter(ctx, &child, name, &ColumnAction::NotNull(true)).await?,
         }
     }
     Ok(())

@@ -21,11 +21,9 @@ pub(crate) fn check(table: &TableDescriptor) -> Result<(), Error> {
     if table.checks.iter().any(|check| check.no_inherit) {
         return Err(invalid_table(cannot_have("a NO INHERIT constraint")));
     }
-    if table.foreign_keys.iter().any(|key| key.not_valid) {
-        return Err(wrong_object(cannot_have("a NOT VALID foreign key")));
-    }
-    if table.indexes.iter().any(IndexDescriptor::is_exclusion) {
-        return Err(Error::unsupported("an exclusion constraint on a partitioned table"));
+    if table.columns.iter().any(|column| column.not_null_constraint.no_inherit) {
+        let message = "not-null constraints on partitioned tables cannot be NO INHERIT";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     if !table.parameters.is_empty() {
         return Err(Error::invalid_parameter(cannot_have("storage parameters")));
@@ -33,16 +31,19 @@ pub(crate) fn check(table: &TableDescriptor) -> Result<(), Error> {
     if table.named_indexes().any(|index| index.partitions.columns > 0) {
         return Err(wrong_object(cannot_have("partitions of an index")));
     }
-    table.named_indexes().filter(|index| index.unique).try_for_each(|index| check_unique(table, key, index))
+    let mut enforced = table.named_indexes().filter(|index| index.unique || index.is_exclusion());
+    enforced.try_for_each(|index| check_unique(table, key, index))
 }
 
-/// Each partition enforces a unique index alone, so rows with equal keys must be in the same one (HI3).
+/// Each partition enforces a unique index or an exclusion constraint alone, so rivals must be in the same one (HI3).
 fn check_unique(table: &TableDescriptor, key: &PartitionKey, index: &IndexDescriptor) -> Result<(), Error> {
     let contains = |part: &PartitionKeyPart| {
         let Some(column) = table.column(part.column) else { return false };
         index.columns.iter().enumerate().any(|(n, (id, _))| {
             let written = index.keys.get(&n).and_then(|key| key.collation.as_ref());
-            *id == column.id && written.or(column.collation.as_ref()) == part.collation.as_ref()
+            *id == column.id
+                && index.exclusion.get(n).is_none_or(|operator| operator == "=")
+                && written.or(column.collation.as_ref()) == part.collation.as_ref()
         })
     };
     let Some(part) = key.parts.iter().find(|part| !contains(part)) else { return Ok(()) };
@@ -50,8 +51,15 @@ fn check_unique(table: &TableDescriptor, key: &PartitionKey, index: &IndexDescri
         Some(column) => format!("Index \"{}\" lacks column \"{}\".", index.name, column.name),
         None => "The partition key has an expression.".to_owned(),
     };
-    let message =
-        format!("a unique index of \"{}\" must contain all columns of its partition key", table.name);
+    let message = match index.is_exclusion() {
+        true => format!(
+            "an exclusion constraint of \"{}\" must compare all columns of its partition key with =",
+            table.name
+        ),
+        false => {
+            format!("a unique index of \"{}\" must contain all columns of its partition key", table.name)
+        }
+    };
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(detail))
 }
 

@@ -15,6 +15,7 @@ use isochrone_types::{Error, SqlState, Type, resolve_operator};
 
 use crate::DdlContext;
 use crate::tables::column::column_at;
+use crate::tables::generated::uses_virtual;
 
 /// As in PostgreSQL. More keys are 54011, and a higher target is lowered.
 const KEYS_MAX: usize = 8;
@@ -27,8 +28,18 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateStatistic
         _ => return Err(crate::wrong_kind(&statement.table, ObjectKind::Table)),
     };
     ctx.names().require_owner(table.oid, Kind::Table)?;
-    let definition = Definition::Statistics(define(ctx, &table, statement)?);
-    super::create(ctx, &statement.name, statement.if_not_exists, definition).await.map(drop)
+    let statistics = define(ctx, &table, statement)?;
+    let mut has_virtual =
+        statistics.columns.iter().any(|id| table.column(*id).is_some_and(|c| c.is_virtual()));
+    for text in &statistics.expressions {
+        has_virtual |= uses_virtual(&table, text)?;
+    }
+    if has_virtual {
+        return Err(Error::unsupported("statistics on a virtual generated column"));
+    }
+    let keys = statement.keys.iter().map(|key| key.as_ident().map_or("expr", |name| &*name.value));
+    let name = statement.name.clone().unwrap_or_else(|| free_name(ctx, &table, &Vec::from_iter(keys)));
+    super::create(ctx, &name, statement.if_not_exists, Definition::Statistics(statistics)).await.map(drop)
 }
 
 fn define(
@@ -112,14 +123,20 @@ pub(crate) async fn set_target(
 
 /// LIKE: creates a copy under a name of its own, and gives its oid.
 pub(crate) async fn add_copy(ctx: &mut DdlContext<'_>, copy: ExtendedStatistics) -> Result<u32, Error> {
-    let (table, names) = (ctx.table(copy.table)?, ctx.names());
+    let table = ctx.table(copy.table)?;
     let mut keys = Vec::from_iter(copy.columns.iter().filter_map(|id| Some(&*table.column(*id)?.name)));
     keys.extend(copy.expressions.iter().map(|_| "expr"));
-    let base = made_name(&table.name, &keys.join("_"), "stat");
+    let name = free_name(ctx, &table, &keys);
+    super::create(ctx, &name, false, Definition::Statistics(copy)).await.map(Option::unwrap_or_default)
+}
+
+/// The name of statistics on these keys, if none is given.
+fn free_name(ctx: &DdlContext<'_>, table: &TableDescriptor, keys: &[&str]) -> Name {
+    let (base, names) = (made_name(&table.name, &keys.join("_"), "stat"), ctx.names());
     let (mut name, mut number) = (Name::qualified(&table.schema, &base), 0);
     while names.find_object(ObjectKind::Statistics, &name, false).is_some() {
         number += 1;
         name.name = numbered(&base, number);
     }
-    super::create(ctx, &name, false, Definition::Statistics(copy)).await.map(Option::unwrap_or_default)
+    name
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication, flag};
 use isochrone_catalog::settings::split_path;
@@ -230,9 +230,7 @@ fn listing(
     for name in columns {
         let (state, why) = match table.columns.iter().find(|c| c.name == *name && !c.hidden) {
             None => (SqlState::UNDEFINED_COLUMN, "does not exist"),
-            Some(c) if c.generated == Generated::Stored => {
-                (SqlState::INVALID_COLUMN_REFERENCE, "is generated")
-            }
+            Some(c) if c.is_generated() => (SqlState::INVALID_COLUMN_REFERENCE, "is generated"),
             Some(c) if listing.columns.contains(&c.id) => (SqlState::DUPLICATE_OBJECT, "is listed twice"),
             Some(c) => {
                 listing.columns.push(c.id);

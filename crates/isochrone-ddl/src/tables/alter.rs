@@ -4,30 +4,24 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::version::ONLINE_REWRITES;
-use isochrone_catalog::descriptor::{CheckDescriptor, IndexState, ROW_ID, TableDescriptor};
+use isochrone_catalog::descriptor::{IndexState, ROW_ID, TableDescriptor};
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_gateway::locks::Mode;
-use isochrone_plan::bind::formula::Yields;
-use isochrone_plan::expr::Kind as ExprKind;
 use isochrone_syntax::ast::{
-    ColumnAction, Constraint, ConstraintAttributes, ConstraintKind, ObjectChange, ObjectKind, RelationAction,
+    ColumnAction, Constraint, ConstraintKind, ObjectChange, ObjectKind, RelationAction,
 };
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::access::policies;
-use crate::bulk::rewrite::{
-    Reader, check_not_null, contains_null, decoder_of, fill_index, is_private, rewrite_table,
-};
+use crate::bulk::rewrite::{check_not_null, contains_null, fill_index, is_private, rewrite_table};
 use crate::hierarchy::{attach, inherit, recursion};
 use crate::indexes::index;
 use crate::streams::publication::{set_identity, set_unlogged};
-use crate::tables::create_table::{
-    Parts, WantedKey, add_checks, check_attributes, check_expressions, constraint_name, make_index,
-};
+use crate::tables::create_table::constraint_name;
+use crate::tables::keys::{WantedKey, make_index};
 use crate::tables::partition::in_the_way;
-use crate::tables::{column, foreign_key, parameters, partition, primary_key, tuning};
+use crate::tables::{column, constraints, foreign_key, generated, not_null, parameters, partition, tuning};
 use crate::view::before_alter;
 use crate::{Action, DdlContext, bare_name, drop, relation, trigger, view, wrong_kind};
 
@@ -65,6 +59,7 @@ fn pass(table: &TableDescriptor, action: &RelationAction) -> Pass {
         },
         RelationAction::AddConstraint(constraint) => match constraint.kind {
             ConstraintKind::Check(_) | ConstraintKind::ForeignKey(_) => Pass::Constraint,
+            ConstraintKind::NotNullColumn(_) => Pass::ColumnOption,
             _ => Pass::Key,
         },
         _ => Pass::Other,
@@ -191,19 +186,20 @@ async fn apply(
         Rename(name) => relation::rename(ctx, table.oid, &bare_name(name, &table.schema)?).await,
         Object(change) => relation::change(ctx, table.oid, Kind::Table, change).await,
         RenameColumn(old, new) => column::rename(ctx, table, old, new.clone()),
-        RenameConstraint(old, new) => rename_constraint(ctx, table, old, new.clone()),
+        RenameConstraint(old, new) => constraints::rename(ctx, table, old, new.clone()),
         AddColumn { if_not_exists, column } => column::add(ctx, table, *if_not_exists, column).await,
         DropColumn { if_exists, name, cascade } => {
             column::remove(ctx, table, name, *if_exists, *cascade).await
         }
         AlterColumn(name, action) => column::alter(ctx, table, name, action).await,
-        AddConstraint(constraint) => add_constraint(ctx, table, constraint).await,
-        AlterConstraint(name, attributes) => alter_constraint(ctx, table, name, *attributes),
-        ValidateConstraint(name) => validate(ctx, table, name).await,
+        AddConstraint(constraint) => constraints::add(ctx, table, constraint).await,
+        AlterConstraint(name, attributes) => constraints::alter(ctx, table, name, *attributes).await,
+        InheritConstraint(name, on) => constraints::set_inherited(ctx, table, name, *on).await,
+        ValidateConstraint(name) => constraints::validate(ctx, table, name).await,
         DropConstraint { if_exists, name, cascade } => {
-            drop_constraint(ctx, table, name, *if_exists, *cascade).await
+            constraints::remove(ctx, table, name, *if_exists, *cascade).await
         }
-        DropPrimaryKey => drop_constraint(ctx, table, &table.primary.name, false, false).await,
+        DropPrimaryKey => constraints::remove(ctx, table, &table.primary.name, false, false).await,
         Triggers(firing, which) => trigger::enable(ctx, table, which, *firing),
         RowSecurity(on) => policies::change(ctx, table.oid, |s| s.enabled = *on).await,
         ForceRowSecurity(on) => policies::change(ctx, table.oid, |s| s.forced = *on).await,
@@ -218,7 +214,7 @@ async fn apply(
         PartitionBy(partitions) => partition::set(ctx, table.oid, 0, partitions).await,
         Cluster(index) => tuning::cluster(ctx, table, index.as_deref()),
         WithoutOids => Ok(()),
-        AccessMethod(name) => tuning::check_method(Some(name)),
+        AccessMethod(name) => tuning::check_method(name.as_deref()),
         Tablespace(name) => tuning::check_tablespace(Some(name)),
         KeyStatistics { .. } => Err(Error::unsupported("naming the column of a table by its number")),
         Rule(..) => Err(Error::unsupported("a rule")),
@@ -230,41 +226,6 @@ async fn apply(
         Sequence(_) => Err(wrong_kind(&Name::bare(&table.name), ObjectKind::Sequence)),
         Unsupported(action) => Err(action.error()),
     }
-}
-
-fn alter_constraint(
-    ctx: &mut DdlContext<'_>,
-    table: &TableDescriptor,
-    name: &str,
-    attributes: ConstraintAttributes,
-) -> Result<(), Error> {
-    if attributes.not_valid || attributes.no_inherit {
-        return Err(Error::unsupported("NOT VALID or NO INHERIT in ALTER CONSTRAINT"));
-    }
-    ctx.state.deferred.refuse("ALTER TABLE", table, true)?;
-    let mut next = table.clone();
-    let key = next.foreign_keys.iter_mut().find(|k| k.name == name);
-    let key = key.ok_or_else(|| other_constraint(table, name, "foreign key"))?;
-    (key.deferrable, key.deferred) = (attributes.is_deferrable(), attributes.is_deferred());
-    ctx.put_table(next)
-}
-
-/// 42809 for a constraint that is not of this kind, 42704 if there is none.
-fn other_constraint(table: &TableDescriptor, name: &str, kind: &str) -> Error {
-    if !table.constraint_names().any(|n| n == name) {
-        return no_constraint(table, name);
-    }
-    Error::new(
-        SqlState::WRONG_OBJECT_TYPE,
-        format!("constraint \"{name}\" of relation \"{}\" is not a {kind} constraint", table.name),
-    )
-}
-
-pub(crate) fn no_constraint(table: &TableDescriptor, name: &str) -> Error {
-    Error::new(
-        SqlState::UNDEFINED_OBJECT,
-        format!("constraint \"{name}\" of relation \"{}\" does not exist", table.name),
-    )
 }
 
 /// A copy of the table under a fresh id, for a rewrite.
@@ -279,126 +240,24 @@ pub(crate) async fn fresh_copy(
     Ok(next)
 }
 
-async fn add_constraint(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    constraint: &Constraint,
-) -> Result<(), Error> {
-    if let ConstraintKind::UsingIndex { primary, index } = &constraint.kind {
-        check_attributes(constraint)?;
-        return adopt_index(ctx, table, constraint, index, *primary).await;
-    }
-    let mut parts = Parts::default();
-    parts.constraint(constraint, None)?;
-    add_constraints(ctx, table.oid, parts, constraint.attributes.not_valid).await
-}
-
-/// Adds constraints to a locked table, and checks its rows against them.
-pub(crate) async fn add_constraints(
-    ctx: &mut DdlContext<'_>,
-    oid: u32,
-    parts: Parts,
-    not_valid: bool,
-) -> Result<(), Error> {
-    for key in parts.keys {
-        add_key(ctx, oid, key).await?;
-    }
-    for constraint in &parts.exclusions {
-        crate::tables::exclusion::add(ctx, oid, constraint).await?;
-    }
-    if !parts.checks.is_empty() {
-        let table = ctx.table(oid)?;
-        let mut next = TableDescriptor::clone(&table);
-        add_checks(ctx, &mut next, parts.checks, not_valid)?;
-        check_expressions(ctx, &next)?;
-        for check in &next.checks[table.checks.len()..] {
-            verify_check(ctx, &table, check).await?;
-        }
-        ctx.put_table(next)?;
-    }
-    for key in &parts.foreign_keys {
-        foreign_key::add(ctx, oid, key, not_valid).await?;
-    }
-    Ok(())
-}
-
 pub(crate) async fn add_key(ctx: &mut DdlContext<'_>, oid: u32, key: WantedKey) -> Result<(), Error> {
     let table = ctx.table(oid)?;
-    if key.primary && !key.deferrable {
+    if key.orders_rows() {
         return add_primary_key(ctx, &table, key).await;
     }
     let (index, mut next) = (make_index(ctx, &table, key)?, TableDescriptor::clone(&table));
     if index.primary {
-        let columns = index.columns.iter().filter_map(|(id, _)| table.position(*id)).collect();
-        check_not_null(ctx, &table, &columns).await?;
+        let columns = table.key_positions(&index);
+        not_null::check_fit_for_key(&table, &columns)?;
+        check_not_null(ctx, &table, &columns.iter().copied().collect()).await?;
         columns.iter().for_each(|at| next.columns[*at].not_null = true);
     }
     let (table, id) = index::add(ctx, &next, index).await?;
     fill_index(ctx, &table, id).await
 }
 
-/// 23514 if a row of the locked table fails a check that is not NOT VALID.
-pub(crate) async fn verify_check(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    check: &CheckDescriptor,
-) -> Result<(), Error> {
-    if check.not_valid {
-        return Ok(());
-    }
-    let (condition, names) = (ctx.formula(table, &check.expr, Yields::Condition)?, ctx.names());
-    let mut positions = Vec::new();
-    condition.expr.depth().run(|| {
-        condition
-            .expr
-            .visit(&mut |e| positions.extend(if let ExprKind::Slot(at) = e.kind { Some(at) } else { None }))
-    });
-    let (decoder, mut row) = (decoder_of(table, positions)?, vec![Datum::Null; table.columns.len()]);
-    let needs_session = !condition.immutable || condition.may_call_routines();
-    let mut reader = Reader::new(ctx, table).await?;
-    while let Some(rows) = reader.next_stored(ctx, BATCH_ROWS).await? {
-        for (key, value) in &rows {
-            decoder.decode_into(key, value, &mut row)?;
-            let result = match needs_session {
-                true => ctx.query.eval(&condition, &row, &names, ctx.settings).await?,
-                false => condition.compute(&row, ctx.settings)?,
-            };
-            if result.as_bool() == Some(false) {
-                let message = format!(
-                    "check constraint \"{}\" of relation \"{}\" is violated by some row",
-                    check.name, table.name
-                );
-                return Err(Error::new(SqlState::CHECK_VIOLATION, message)
-                    .with_table(table.schema.clone(), table.name.clone())
-                    .with_constraint(check.name.clone()));
-            }
-        }
-    }
-    Ok(())
-}
-
-/// VALIDATE CONSTRAINT.
-async fn validate(ctx: &mut DdlContext<'_>, table: &Arc<TableDescriptor>, name: &str) -> Result<(), Error> {
-    let mut next = TableDescriptor::clone(table);
-    if let Some(check) = next.checks.iter_mut().find(|c| c.name == name) {
-        if std::mem::take(&mut check.not_valid) {
-            verify_check(ctx, table, check).await?;
-        }
-    } else {
-        let key = next
-            .foreign_keys
-            .iter_mut()
-            .find(|k| k.name == name)
-            .ok_or_else(|| other_constraint(table, name, "foreign key or check"))?;
-        if std::mem::take(&mut key.not_valid) {
-            foreign_key::validate(ctx, table.oid, key).await?;
-        }
-    }
-    ctx.put_table(next)
-}
-
 /// ADD PRIMARY KEY or UNIQUE, USING INDEX. Rows are stored by their primary key, so for that the table is rewritten.
-async fn adopt_index(
+pub(super) async fn adopt_index(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     using: &Constraint,
@@ -470,6 +329,7 @@ async fn add_primary_key(
 ) -> Result<(), Error> {
     let primary = make_index(ctx, table, key)?;
     let key_at: Vec<usize> = primary.columns.iter().filter_map(|(id, _)| table.position(*id)).collect();
+    not_null::check_fit_for_key(table, &key_at)?;
     let hidden = table
         .columns
         .iter()
@@ -482,6 +342,7 @@ async fn add_primary_key(
     }
     next.columns.remove(hidden);
     next.primary = primary;
+    generated::check_unindexed(&next)?;
     // An older snapshot tells by this that the table was not truncated.
     next.next_index_id += 1;
     drop::drop_owned(ctx, table, Some(row_id))?;
@@ -513,49 +374,6 @@ fn name_online_form(ctx: &mut DdlContext<'_>, table: &TableDescriptor) {
         );
         ctx.notice("00000", message);
     }
-}
-
-async fn drop_constraint(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    name: &str,
-    if_exists: bool,
-    cascade: bool,
-) -> Result<(), Error> {
-    if !table.constraint_names().any(|n| n == name) {
-        return ctx.skip_if(if_exists, no_constraint(table, name));
-    }
-    let Some(id) = table.named_indexes().find(|i| i.name == name && i.constraint).map(|i| i.id) else {
-        let mut next = TableDescriptor::clone(table);
-        next.checks.retain(|c| c.name != name);
-        next.foreign_keys.retain(|k| k.name != name);
-        return ctx.put_table(next);
-    };
-    let what = format!("constraint {name} on {}", drop::described(ctx, table.oid));
-    foreign_key::drop_referring(ctx, table.oid, &what, cascade, |_, key| key.parent_index == id).await?;
-    if id == 0 {
-        primary_key::remove(ctx, table.oid).await
-    } else {
-        drop::remove_index(ctx, &ctx.table(table.oid)?, id)
-    }
-}
-
-fn rename_constraint(
-    ctx: &mut DdlContext<'_>,
-    table: &Arc<TableDescriptor>,
-    old: &str,
-    new: String,
-) -> Result<(), Error> {
-    let mut next = TableDescriptor::clone(table);
-    let (name, _) = next.constraint_mut(old).ok_or_else(|| no_constraint(table, old))?;
-    if table.named_indexes().any(|i| i.constraint && i.name == old) {
-        ctx.catalog().check_free(&table.schema, &new)?;
-    }
-    *name = constraint_name(table, Some(new.clone()), "")?;
-    if next.inheritance.checks.remove(old) {
-        next.inheritance.checks.insert(new);
-    }
-    ctx.put_table(next)
 }
 
 /// ALTER INDEX .. RENAME TO.

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::Address;
 use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, ROW_ID_COLUMN, TableDescriptor};
-use isochrone_catalog::publication::Identity;
 use isochrone_catalog::rows::check_forms;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::bind::types::resolve_declared;
@@ -22,14 +21,15 @@ use crate::bulk::rewrite::{check_not_null, contains_null, has_rows, rewrite_tabl
 use crate::indexes::index_keys;
 use crate::sequence::SequenceChange;
 use crate::streams::topic_source;
-use crate::tables::alter::{add_constraints, fresh_copy, verify_check};
+use crate::tables::alter::fresh_copy;
+use crate::tables::constraints::{add_constraints, verify_check};
 use crate::tables::create_table::{
     Parts, add_owned_sequence, check_column_name, check_columns, check_expressions, check_identity_type,
     identity_kind,
 };
 use crate::tables::expressions;
 use crate::tables::in_place::InPlace;
-use crate::tables::{foreign_key, parameters, primary_key, tuning};
+use crate::tables::{foreign_key, generated, not_null, parameters, primary_key, tuning};
 use crate::trigger::drop_using;
 use crate::{Action, DdlContext, drop, sequence};
 
@@ -131,6 +131,10 @@ pub(crate) async fn append(
     }
     check_expressions(ctx, &next)?;
     let column = &next.columns[at];
+    if column.is_virtual() {
+        put_virtual(ctx, next, at).await?;
+        return add_constraints(ctx, table.oid, parts, false).await;
+    }
     let default = ctx.names().default_of(column).cloned();
     if (default.is_some() || column.not_null || column.domain.is_some()) && has_rows(ctx, table).await? {
         let value = ctx.formula(table, default.as_deref().unwrap_or("NULL"), Yields::Column(column))?;
@@ -164,7 +168,7 @@ fn is_same_for_all_rows(value: &Formula) -> bool {
 fn generated_from(table: &Arc<TableDescriptor>, at: usize) -> Result<Vec<String>, Error> {
     let mut found = Vec::new();
     for column in &table.columns {
-        if let (Generated::Stored, Some(text)) = (column.generated, &column.default)
+        if let (true, Some(text)) = (column.is_generated(), &column.default)
             && expressions::uses(table, text, at)?
         {
             found.push(column.name.clone());
@@ -289,7 +293,7 @@ pub(crate) async fn alter(
         ColumnAction::Default(_) | ColumnAction::NotNull(false) if column.is_identity() => {
             return Err(about(SqlState::SYNTAX_ERROR, table, name, "is an identity column"));
         }
-        ColumnAction::Default(_) if column.generated == Generated::Stored => {
+        ColumnAction::Default(_) if column.is_generated() => {
             return Err(about(SqlState::SYNTAX_ERROR, table, name, "is a generated column"));
         }
         ColumnAction::Default(Some(value)) => {
@@ -298,17 +302,19 @@ pub(crate) async fn alter(
             check_expressions(ctx, &next)?;
         }
         ColumnAction::Default(None) => column.default = None,
-        ColumnAction::NotNull(true) => {
-            check_not_null(ctx, table, &BTreeSet::from([at])).await?;
-            column.not_null = true;
+        ColumnAction::NotNull(true) => return not_null::set(ctx, table, at).await,
+        ColumnAction::NotNull(false) => return not_null::remove(ctx, table, at),
+        ColumnAction::Expression(_) if !column.is_generated() => {
+            return Err(unfit("is not a generated column"));
         }
-        ColumnAction::NotNull(false) => {
-            check_nullable(table, column)?;
-            column.not_null = false;
+        ColumnAction::Expression(value) => return set_expression(ctx, table, at, value).await,
+        ColumnAction::DropExpression { .. } if column.is_virtual() => {
+            return generated::check_changeable(ctx, table, name, true);
         }
         ColumnAction::Type(new) => return set_type(ctx, table, at, new).await,
         ColumnAction::AddIdentity(identity) => {
             check_identity_type(column.ty)?;
+            not_null::check_valid(table, at)?;
             if !column.not_null {
                 return Err(unfit("must be declared NOT NULL before identity can be added"));
             }
@@ -351,20 +357,31 @@ pub(crate) async fn alter(
     ctx.put_table(next)
 }
 
-/// 42P16 if an index that identifies the rows has the column.
-fn check_nullable(table: &TableDescriptor, column: &ColumnDescriptor) -> Result<(), Error> {
-    for index in table.named_indexes().filter(|i| i.columns.iter().any(|c| c.0 == column.id)) {
-        let place = match table.replication.identity {
-            _ if index.is_primary() => "a primary key",
-            Identity::Index(id) if id == index.id => "index used as replica identity",
-            _ => continue,
-        };
-        return Err(Error::new(
-            SqlState::INVALID_TABLE_DEFINITION,
-            format!("column \"{}\" is in {place}", column.name),
-        ));
+/// SET EXPRESSION. A stored column is computed anew for all rows.
+async fn set_expression(
+    ctx: &mut DdlContext<'_>,
+    table: &Arc<TableDescriptor>,
+    at: usize,
+    value: &Expr,
+) -> Result<(), Error> {
+    let mut next = TableDescriptor::clone(table);
+    next.columns[at].default = Some(value.to_string());
+    expressions::define_columns(ctx, &mut next, at..at + 1)?;
+    let column = &next.columns[at];
+    if column.is_virtual() {
+        generated::check_changeable(ctx, table, &column.name, false)?;
+        return put_virtual(ctx, next, at).await;
     }
-    Ok(())
+    let value = ctx.formula(table, column.default.as_deref().unwrap_or_default(), Yields::Column(column))?;
+    fill(ctx, table, &next, at, &value).await?;
+    verify_constraints(ctx, table.oid, at, None).await
+}
+
+/// Stores a table whose virtual column is new or changed. Rows are read only if it is NOT NULL.
+async fn put_virtual(ctx: &mut DdlContext<'_>, next: TableDescriptor, at: usize) -> Result<(), Error> {
+    let (oid, is_required) = (next.oid, next.columns[at].not_null);
+    ctx.put_table(next)?;
+    if is_required { check_not_null(ctx, &ctx.table(oid)?, &BTreeSet::from([at])).await } else { Ok(()) }
 }
 
 /// The positions of the columns that the USING of a new type reads.
@@ -421,13 +438,17 @@ async fn set_type(
     index_keys::check_keys(ctx, &next)?;
     check_expressions(ctx, &next)?;
     let text = match (&next.columns[at].default, using) {
-        (Some(_), Some(_)) if column.generated == Generated::Stored => {
+        (Some(_), Some(_)) if column.is_generated() => {
             return Err(about(
                 SqlState::INVALID_COLUMN_DEFINITION,
                 table,
                 &column.name,
                 "is generated and takes no USING",
             ));
+        }
+        _ if column.is_virtual() => {
+            put_virtual(ctx, next, at).await?;
+            return verify_constraints(ctx, table.oid, at, None).await;
         }
         (Some(text), None) if column.generated == Generated::Stored => text.clone(),
         (_, Some(using)) => ctx.bind(Site::Row(table, to), &using.to_string())?.encode(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::limits::COLUMNS_MAX;
-use isochrone_base::version::DEFINITION_DETAILS;
+use isochrone_base::version::{DEFINITION_DETAILS, POSTGRES_18};
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{
     CheckDescriptor, ColumnDescriptor, Generated, IndexDescriptor, IndexState, ROW_ID, ROW_ID_COLUMN,
@@ -26,12 +26,12 @@ use isochrone_syntax::name::{made_name, numbered};
 use isochrone_types::output::{Notice, OutputColumn};
 use isochrone_types::{Error, SqlState, Type};
 
-use crate::collation::indexes::with_sort_keys;
 use crate::hierarchy::create::Lineage;
-use crate::indexes::index_keys;
 use crate::sequence::SequenceChange;
 use crate::tables::foreign_key::WantedForeignKey;
+use crate::tables::keys::{self, WantedKey};
 use crate::tables::like::Like;
+use crate::tables::not_null::{self, WantedNotNull};
 use crate::tables::{expressions, foreign_key, parameters, partition, tuning};
 use crate::{DdlContext, sequence};
 
@@ -55,52 +55,14 @@ fn serial_type(ty: &TypeName) -> Option<Type> {
     }
 }
 
-/// A key that a constraint asks for.
-#[derive(Default)]
-pub(crate) struct WantedKey {
-    pub name: Option<String>,
-    pub columns: Vec<String>,
-    pub primary: bool,
-    pub include: Vec<String>,
-    pub nulls_equal: bool,
-    pub deferrable: bool,
-    pub deferred: bool,
-    pub parameters: Vec<(String, String)>,
-    /// The comment on its index.
-    pub comment: Option<String>,
-}
-
-impl WantedKey {
-    /// A key like this index, without a name.
-    pub fn of(table: &TableDescriptor, index: &IndexDescriptor) -> WantedKey {
-        let mut columns: Vec<_> =
-            index.column_ids().filter_map(|id| table.column(id)).map(|c| c.name.clone()).collect();
-        let IndexDescriptor { nulls_equal, deferrable, deferred, .. } = *index;
-        WantedKey {
-            name: None,
-            include: columns.split_off(index.columns.len()),
-            columns,
-            primary: index.is_primary(),
-            parameters: index.parameters.clone(),
-            comment: index.comment.clone(),
-            nulls_equal,
-            deferrable,
-            deferred,
-        }
-    }
-
-    /// With what DEFERRABLE and INITIALLY say.
-    pub fn timed(self, attributes: ConstraintAttributes) -> WantedKey {
-        WantedKey { deferrable: attributes.is_deferrable(), deferred: attributes.is_deferred(), ..self }
-    }
-}
-
 /// A column's parts, before the table exists.
 #[derive(Default)]
 pub(crate) struct Parts {
     pub columns: Vec<ColumnDescriptor>,
     pub keys: Vec<WantedKey>,
     pub exclusions: Vec<Constraint>,
+    /// Those that are written as constraints of the table.
+    pub not_nulls: Vec<WantedNotNull>,
     pub parameters: Vec<(String, String)>,
     /// Name if given, condition.
     pub checks: Vec<WantedCheck>,
@@ -124,21 +86,24 @@ pub(crate) struct WantedCheck {
     pub name: Option<String>,
     pub sql: String,
     pub no_inherit: bool,
+    pub not_enforced: bool,
 }
 
 /// 0A000 for an attribute that this kind of constraint cannot have.
 pub(crate) fn check_attributes(constraint: &Constraint) -> Result<(), Error> {
-    let (is_check, given) = (matches!(constraint.kind, ConstraintKind::Check(_)), constraint.attributes);
-    let attribute =
-        if given.not_valid && !is_check && !matches!(constraint.kind, ConstraintKind::ForeignKey(_)) {
-            "NOT VALID"
-        } else if given.no_inherit && !is_check {
-            "NO INHERIT"
-        } else if given.is_deferrable() && is_check {
-            "DEFERRABLE"
-        } else {
-            return Ok(());
-        };
+    use ConstraintKind::{Check, ForeignKey, NotNull, NotNullColumn};
+    let (kind, given) = (&constraint.kind, constraint.attributes);
+    let attribute = if given.not_valid && !matches!(kind, Check(_) | ForeignKey(_) | NotNullColumn(_)) {
+        "NOT VALID"
+    } else if given.no_inherit && !matches!(kind, Check(_) | NotNull | NotNullColumn(_)) {
+        "NO INHERIT"
+    } else if given.is_deferrable() && matches!(kind, Check(_) | NotNullColumn(_)) {
+        "DEFERRABLE"
+    } else if !given.is_enforced() && !matches!(kind, Check(_) | ForeignKey(_)) {
+        "NOT ENFORCED"
+    } else {
+        return Ok(());
+    };
     Err(Error::unsupported(format!("{attribute} for this kind of constraint")))
 }
 
@@ -207,11 +172,14 @@ impl Parts {
         if let Some(collation) = &def.collation {
             column.collation = names.declared_collation(collation, column.ty)?;
         }
+        if let Some(name) = &def.storage {
+            column.tuning.storage = tuning::storage(name, column.ty)?;
+        }
         if let Some(method) = &def.compression {
             column.tuning.compression = tuning::compression(method, column.ty)?;
         }
         for constraint in &def.constraints {
-            self.column_constraint(&mut column, constraint)?;
+            self.column_constraint(ctx, &mut column, constraint)?;
         }
         if def.constraints.iter().any(|c| c.kind == ConstraintKind::Null) && column.not_null {
             return Err(Error::syntax(format!(
@@ -224,18 +192,30 @@ impl Parts {
 
     pub fn column_constraint(
         &mut self,
+        ctx: &DdlContext<'_>,
         column: &mut ColumnDescriptor,
         constraint: &Constraint,
     ) -> Result<(), Error> {
-        let (name, ConstraintAttributes { deferrable, deferred, .. }) = (&column.name, constraint.attributes);
+        let (name, ConstraintAttributes { deferrable, deferred, no_inherit, .. }) =
+            (&column.name.clone(), constraint.attributes);
         match &constraint.kind {
-            ConstraintKind::Key { primary, .. } => column.not_null |= primary,
+            ConstraintKind::Key { primary: true, .. } => {
+                not_null::declare(ctx, column, WantedNotNull::default())?
+            }
+            ConstraintKind::Key { .. } => {}
             ConstraintKind::ForeignKey(_) => {}
             _ if deferrable.or(deferred).is_some() => {
                 return Err(Error::syntax("misplaced DEFERRABLE or INITIALLY clause"));
             }
-            ConstraintKind::NotNull => column.not_null = true,
-            ConstraintKind::Default(_) | ConstraintKind::Generated(_) | ConstraintKind::Identity(_)
+            ConstraintKind::NotNull => {
+                let name = constraint.name.clone();
+                not_null::declare(
+                    ctx,
+                    column,
+                    WantedNotNull { name, no_inherit, ..WantedNotNull::default() },
+                )?
+            }
+            ConstraintKind::Default(_) | ConstraintKind::Generated { .. } | ConstraintKind::Identity(_)
                 if column.default.is_some() || self.sequences.iter().any(|(n, _)| n == name) =>
             {
                 return Err(Error::syntax(format!("multiple default values for column \"{name}\"")));
@@ -244,12 +224,14 @@ impl Parts {
                 let is_null = expr.kind == ExprKind::Literal(Literal::Null);
                 column.default = (!is_null || column.domain.is_some()).then(|| expr.to_string());
             }
-            ConstraintKind::Generated(expr) => {
-                (column.generated, column.default) = (Generated::Stored, Some(expr.to_string()))
+            ConstraintKind::Generated { value, is_virtual } => {
+                column.generated = if *is_virtual { Generated::Virtual } else { Generated::Stored };
+                column.default = Some(value.to_string());
             }
             ConstraintKind::Identity(identity) => {
                 check_identity_type(column.ty)?;
-                (column.not_null, column.generated) = (true, identity_kind(identity.always));
+                not_null::declare(ctx, column, WantedNotNull::default())?;
+                column.generated = identity_kind(identity.always);
                 self.sequences.push((name.clone(), SequenceChange::new(&identity.options)?));
             }
             _ => {}
@@ -263,7 +245,7 @@ impl Parts {
         let (name, attributes) = (constraint.name.clone(), constraint.attributes);
         let own = |listed: &[String]| Vec::from_iter(listed.iter().chain(column).cloned());
         match &constraint.kind {
-            &ConstraintKind::Key { primary, nulls_equal, ref columns, ref index } => {
+            &ConstraintKind::Key { primary, nulls_equal, ref columns, without_overlaps, ref index } => {
                 tuning::check_tablespace(index.tablespace.as_deref())?;
                 let key = WantedKey {
                     name,
@@ -271,7 +253,11 @@ impl Parts {
                     primary,
                     include: index.include.clone(),
                     nulls_equal,
-                    parameters: parameters::new("btree", &index.parameters)?,
+                    without_overlaps,
+                    parameters: parameters::new(
+                        if without_overlaps { "gist" } else { "btree" },
+                        &index.parameters,
+                    )?,
                     ..WantedKey::default()
                 };
                 self.keys.push(key.timed(attributes));
@@ -279,6 +265,12 @@ impl Parts {
             ConstraintKind::Check(condition) => self.checks.push(WantedCheck {
                 name,
                 sql: condition.to_string(),
+                no_inherit: attributes.no_inherit,
+                not_enforced: !attributes.is_enforced(),
+            }),
+            ConstraintKind::NotNullColumn(column) => self.not_nulls.push(WantedNotNull {
+                column: column.clone(),
+                name,
                 no_inherit: attributes.no_inherit,
             }),
             ConstraintKind::ForeignKey(key) => {
@@ -290,7 +282,7 @@ impl Parts {
             ConstraintKind::Null
             | ConstraintKind::NotNull
             | ConstraintKind::Default(_)
-            | ConstraintKind::Generated(_)
+            | ConstraintKind::Generated { .. }
             | ConstraintKind::Identity(_) => {}
         }
         Ok(())
@@ -305,70 +297,9 @@ pub(crate) fn undefined_key_column(name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist"))
 }
 
-/// The index of a PRIMARY KEY or UNIQUE constraint, with id 0. The table need not be in the catalog yet.
-pub(crate) fn make_index(
-    ctx: &DdlContext<'_>,
-    table: &TableDescriptor,
-    key: WantedKey,
-) -> Result<IndexDescriptor, Error> {
-    check_key_count(key.columns.len() + key.include.len())?;
-    if key.primary && table.named_indexes().any(IndexDescriptor::is_primary) {
-        return Err(Error::new(
-            SqlState::INVALID_TABLE_DEFINITION,
-            format!("multiple primary keys for table \"{}\" are not allowed", table.name),
-        ));
-    }
-    let column = |name: &String| index_keys::column(table, name).map_err(|_| undefined_key_column(name));
-    let mut columns = Vec::new();
-    for name in &key.columns {
-        let (id, ty) = column(name)?;
-        check_ordered(ty)?;
-        if columns.contains(&(id, false)) {
-            return Err(Error::new(
-                SqlState::DUPLICATE_COLUMN,
-                format!("column \"{name}\" appears twice in key"),
-            ));
-        }
-        columns.push((id, false));
-    }
-    let include = key.include.iter().map(|name| Ok(column(name)?.0)).collect::<Result<_, Error>>()?;
-    let name = match key.name {
-        Some(name) if name == table.name || table.named_indexes().any(|i| i.name == name) => {
-            return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
-        }
-        Some(name) => {
-            ctx.catalog().check_free(&table.schema, &name)?;
-            constraint_name(table, Some(name), "")?
-        }
-        None => {
-            let made = if key.primary {
-                made_name(&table.name, "", "pkey")
-            } else {
-                made_name(&table.name, &[&key.columns[..], &key.include].concat().join("_"), "key")
-            };
-            ctx.catalog().free_name(
-                &table.schema,
-                &made,
-                &table.constraint_names().cloned().collect::<Vec<_>>(),
-            )
-        }
-    };
-    let index = IndexDescriptor {
-        name,
-        unique: true,
-        constraint: true,
-        columns,
-        stores_included: !key.include.is_empty() && !key.primary && ctx.can_store_included(),
-        include,
-        nulls_equal: key.nulls_equal,
-        deferrable: key.deferrable,
-        deferred: key.deferred,
-        parameters: key.parameters,
-        comment: key.comment,
-        primary: key.primary && key.deferrable,
-        ..IndexDescriptor::default()
-    };
-    with_sort_keys(ctx, table, index)
+pub(crate) fn duplicate_constraint(table: &TableDescriptor, name: &str) -> Error {
+    let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+    Error::new(SqlState::DUPLICATE_OBJECT, message)
 }
 
 /// The given name (42710 if the table has such a constraint), or a free one like `made`.
@@ -379,10 +310,7 @@ pub(crate) fn constraint_name(
 ) -> Result<String, Error> {
     let taken: BTreeSet<&str> = table.constraint_names().map(String::as_str).collect();
     match given {
-        Some(name) if taken.contains(&*name) => Err(Error::new(
-            SqlState::DUPLICATE_OBJECT,
-            format!("constraint \"{name}\" for relation \"{}\" already exists", table.name),
-        )),
+        Some(name) if taken.contains(&*name) => Err(duplicate_constraint(table, &name)),
         Some(name) => Ok(name),
         None if !taken.contains(made) => Ok(made.to_string()),
         None => {
@@ -501,12 +429,17 @@ pub(crate) fn add_checks(
         ));
     }
     let shared = Arc::new(table.clone());
-    for WantedCheck { name, sql, no_inherit } in checks {
+    for WantedCheck { name, sql, no_inherit, not_enforced } in checks {
         let expr = ctx.define(Site::Row(&shared, Type::Bool), &sql)?;
         let reads = Vec::from_iter(ctx.formula(&shared, &expr, Yields::Any(Type::Bool))?.reads());
         let column = if let [only] = reads[..] { &shared.columns[only].name } else { "" };
         let name = constraint_name(table, name, &made_name(&table.name, column, "check"))?;
-        table.checks.push(CheckDescriptor { name, expr, not_valid, no_inherit, comment: None });
+        if not_enforced {
+            // No statement will bind it.
+            ctx.formula(&shared, &expr, Yields::Condition)?;
+        }
+        let not_valid = not_valid || not_enforced;
+        table.checks.push(CheckDescriptor { name, expr, not_valid, no_inherit, not_enforced, comment: None });
     }
     Ok(())
 }
@@ -554,7 +487,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
     for element in &create.elements {
         match element {
             TableElement::Column(column) if column.ty.is_none() => {
-                lineage.column_options(column, &mut parts)?
+                lineage.column_options(ctx, column, &mut parts)?
             }
             TableElement::Column(column) => parts.column(column, ctx)?,
             TableElement::Constraint(constraint) => parts.constraint(constraint, None)?,
@@ -566,7 +499,18 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
         }
         check_columns(parts.columns.len())?;
     }
+    let is_child = !create.inherits.is_empty();
+    if !parts.not_nulls.is_empty() {
+        ctx.require_version(POSTGRES_18, "NOT NULL as a constraint of a table")?;
+    }
+    if is_child && ctx.follows_postgres_18() {
+        let columns = parts.keys.iter().filter(|key| key.primary).flat_map(|key| key.columns.clone());
+        parts.not_nulls.extend(columns.map(|column| WantedNotNull { column, ..WantedNotNull::default() }));
+    }
     lineage.merge_columns(ctx, &mut parts)?;
+    for wanted in std::mem::take(&mut parts.not_nulls) {
+        not_null::declare_in(ctx, (&name.1, is_child), &mut parts.columns, wanted)?;
+    }
     let Some(table) = finish(ctx, &create.relation, &create.storage, name, parts).await? else {
         return Ok(());
     };
@@ -682,7 +626,7 @@ async fn create_from_parts(
     }
     parts.keys.sort_by_key(|key| !key.primary);
     for key in parts.keys {
-        add_key(ctx, &mut table, key)?;
+        keys::declare(ctx, &mut table, key)?;
     }
     if table.primary.columns.is_empty() {
         add_row_id(ctx, &mut table, Vec::new()).await?;
@@ -697,27 +641,6 @@ async fn create_from_parts(
         foreign_key::add(ctx, oid, key, false).await?;
     }
     Ok(Some(table))
-}
-
-fn add_key(ctx: &DdlContext<'_>, table: &mut TableDescriptor, key: WantedKey) -> Result<(), Error> {
-    let (primary, named) = (key.primary, key.name.is_some());
-    let index = make_index(ctx, table, key)?;
-    let same = |i: &IndexDescriptor| {
-        (&i.columns, &i.include, i.nulls_equal) == (&index.columns, &index.include, index.nulls_equal)
-            && (i.deferrable, i.deferred) == (index.deferrable, index.deferred)
-    };
-    if primary {
-        for column in &mut table.columns {
-            column.not_null |= index.columns.contains(&(column.id, false));
-        }
-    }
-    if primary && !index.deferrable {
-        table.primary = index;
-    } else if !table.indexes.iter().any(same) && (named || !same(&table.primary)) {
-        table.indexes.push(IndexDescriptor { id: table.next_index_id, ..index });
-        table.next_index_id += 1;
-    }
-    Ok(())
 }
 
 /// The CREATE TABLE that CREATE TABLE AS means: columns with names and types. `None`: it exists already, and that is fine.

@@ -34,9 +34,6 @@ fn operators(class: &Class, ty: Type) -> &'static [&'static str] {
 
 /// Checks that the table can have the index, if that is of an exclusion constraint.
 pub(crate) fn check(table: &TableDescriptor, index: &IndexDescriptor) -> Result<(), Error> {
-    if index.is_exclusion() && table.is_partitioned() {
-        return Err(on_partitioned_table());
-    }
     for (n, (symbol, ty)) in index.exclusion.iter().zip(table.key_types(index)).enumerate() {
         if symbol == "%" && ty.is_string()
             || ty == Type::Packed(Packed::Polygon)
@@ -61,11 +58,6 @@ pub(crate) fn check(table: &TableDescriptor, index: &IndexDescriptor) -> Result<
     Ok(())
 }
 
-fn on_partitioned_table() -> Error {
-    let message = "exclusion constraints are not supported on partitioned tables";
-    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-}
-
 /// Adds the constraint to a locked table, and checks its rows.
 pub(crate) async fn add(ctx: &mut DdlContext<'_>, oid: u32, constraint: &Constraint) -> Result<(), Error> {
     let ConstraintKind::Exclude { method, keys, index: storage, predicate } = &constraint.kind else {
@@ -73,9 +65,6 @@ pub(crate) async fn add(ctx: &mut DdlContext<'_>, oid: u32, constraint: &Constra
     };
     let table = ctx.table(oid)?;
     ctx.require_version(SCHEMA_FEATURES, "an exclusion constraint")?;
-    if table.is_partitioned() {
-        return Err(on_partitioned_table());
-    }
     let lacks = |method: AccessMethod, what: &str| {
         let message = format!("access method \"{}\" does not support {what}", method.name());
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, BoundText};
-use isochrone_catalog::descriptor::{Generated, IndexDescriptor, TableDescriptor};
+use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::{self, Site};
@@ -111,20 +111,10 @@ pub(crate) fn define_columns(
     let shared = Arc::new(table.clone());
     for column in &mut table.columns[positions] {
         let Some(sql) = &column.default else { continue };
-        if column.generated != Generated::Stored {
-            column.default = Some(ctx.define(Site::Default(&shared, column.ty), sql)?);
-            continue;
-        }
-        let text = ctx.immutable(&shared, sql, Yields::Column(column), "generation expression")?.0;
-        let reads = ctx.formula(&shared, &text, Yields::Column(column))?.reads();
-        if let Some(other) =
-            reads.iter().map(|at| &shared.columns[*at]).find(|c| c.generated == Generated::Stored)
-        {
-            let message =
-                format!("cannot use generated column \"{}\" in column generation expression", other.name);
-            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
-        }
-        column.default = Some(text);
+        column.default = Some(match column.is_generated() {
+            true => super::generated::define(ctx, &shared, column, sql)?,
+            false => ctx.define(Site::Default(&shared, column.ty), sql)?,
+        });
     }
     Ok(())
 }

@@ -9,12 +9,14 @@ use isochrone_catalog::descriptor::{
     ForeignKeyDescriptor, Generated, IndexDescriptor, IndexState, ReferentialAction, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
+use isochrone_catalog::rows::BATCH_ROWS;
 use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
+use isochrone_plan::writes::periods::ParentSearch;
 use isochrone_plan::writes::references::{Link, Side, alike};
 use isochrone_syntax::ast;
 use isochrone_syntax::name::made_name;
-use isochrone_types::{CastContext, Error, SqlState, cast};
+use isochrone_types::{CastContext, Datum, Error, SqlState, cast};
 
 use crate::DdlContext;
 use crate::bulk::rewrite::{Reader, is_private};
@@ -52,15 +54,15 @@ fn column_ids(table: &TableDescriptor, names: &[String]) -> Result<Vec<u32>, Err
 
 /// The unique index on these columns (none: the primary key), and their ids.
 fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<u32>), Error> {
-    let put_off = || {
-        Error::new(
-            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-            format!("cannot use a deferrable constraint for referenced table \"{}\"", parent.name),
-        )
+    let needs_period = || {
+        let message = "foreign key must use PERIOD when referencing a primary key using WITHOUT OVERLAPS";
+        Error::new(SqlState::INVALID_FOREIGN_KEY, message)
     };
     if columns.is_empty() {
-        if parent.indexes.iter().any(|i| i.primary) {
-            return Err(put_off());
+        if parent.indexes.iter().any(|i| i.primary && i.without_overlaps) {
+            return Err(needs_period());
+        } else if parent.indexes.iter().any(|i| i.primary) {
+            return Err(deferrable_key(parent));
         }
         if parent.has_row_id() || parent.inheritance.invalid_indexes.contains(&0) {
             return Err(Error::new(
@@ -90,7 +92,7 @@ fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<
     };
     let index = fitting.filter(has_equality).min_by_key(|i| i.deferrable);
     if index.is_some_and(|i| i.deferrable) {
-        return Err(put_off());
+        return Err(deferrable_key(parent));
     }
     index.map(|i| (i.id, ids)).ok_or_else(|| {
         Error::new(
@@ -101,6 +103,53 @@ fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<
             ),
         )
     })
+}
+
+/// The same for a foreign key with PERIOD, which needs a key WITHOUT OVERLAPS.
+fn referenced_with_period(
+    parent: &TableDescriptor,
+    wanted: &ast::ForeignKey,
+) -> Result<(u32, Vec<u32>), Error> {
+    let invalid = |message: String| Error::new(SqlState::INVALID_FOREIGN_KEY, message);
+    let one_sided = |with: &str, without: &str| {
+        Err(invalid(format!("foreign key uses PERIOD on the {with} table but not the {without} table")))
+    };
+    let ids = column_ids(parent, &wanted.parent_columns)?;
+    match wanted.period {
+        [false, _] => return one_sided("referenced", "referencing"),
+        [_, false] if !ids.is_empty() => return one_sided("referencing", "referenced"),
+        _ => {}
+    }
+    let ids_of = |index: &IndexDescriptor| Vec::from_iter(index.columns.iter().map(|(id, _)| *id));
+    let fits = |index: &&IndexDescriptor| match ids_of(index) {
+        _ if ids.is_empty() => index.primary,
+        own => own.len() == ids.len() && own.last() == ids.last() && own.iter().all(|id| ids.contains(id)),
+    };
+    let keys = parent.indexes.iter().filter(|index| index.without_overlaps).filter(fits);
+    let keys = keys.filter(|index| !parent.inheritance.invalid_indexes.contains(&index.id));
+    let name = &parent.name;
+    let Some(index) = keys.min_by_key(|index| index.deferrable) else {
+        return Err(invalid(format!(
+            "there is no unique constraint matching given keys for referenced table \"{name}\""
+        )));
+    };
+    if index.deferrable {
+        return Err(deferrable_key(parent));
+    }
+    for (event, written) in [("UPDATE", wanted.on_update), ("DELETE", wanted.on_delete)] {
+        if action(written) != ReferentialAction::NoAction {
+            let message = format!("unsupported ON {event} action for foreign key constraint using PERIOD");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+    }
+    Ok((index.id, if ids.is_empty() { ids_of(index) } else { ids }))
+}
+
+fn deferrable_key(parent: &TableDescriptor) -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        format!("cannot use a deferrable constraint for referenced table \"{}\"", parent.name),
+    )
 }
 
 /// Adds a foreign key to a locked table, and unless `not_valid` checks its rows.
@@ -127,7 +176,10 @@ pub(crate) async fn add(
         ));
     }
     let ids = column_ids(&child, &wanted.columns)?;
-    let (parent_index, parent_ids) = referenced(&parent, &wanted.parent_columns)?;
+    let (parent_index, parent_ids) = match wanted.period {
+        [false, false] => referenced(&parent, &wanted.parent_columns)?,
+        _ => referenced_with_period(&parent, wanted)?,
+    };
     if parent.oid != table && !ctx.catalog().allows_columns(ctx.names().role, parent.oid, "x", &parent_ids) {
         return Err(ctx.names().no_privilege(parent.oid, Kind::Table));
     }
@@ -158,7 +210,9 @@ pub(crate) async fn add(
         match_full: wanted.match_full,
         deferrable: attributes.is_deferrable(),
         deferred: attributes.is_deferred(),
-        not_valid,
+        not_valid: not_valid || !attributes.is_enforced(),
+        has_period: wanted.period[0],
+        not_enforced: !attributes.is_enforced(),
         comment: None,
     };
     child.foreign_keys.push(key.clone());
@@ -173,10 +227,14 @@ fn check_columns(link: &Link) -> Result<(), Error> {
         || matches!(link.key.on_delete, SetNull | SetDefault);
     for (child, parent) in link.child_at.iter().zip(&link.parent_at) {
         let (child, parent) = (&link.child.columns[*child], &link.parent.columns[*parent]);
-        if sets && child.generated == Generated::Stored {
+        if sets && child.is_generated() {
             return Err(Error::syntax(
                 "invalid action for foreign key constraint containing generated column",
             ));
+        }
+        let collator = parent.collation.as_ref().and_then(|collation| collation.locale().collator());
+        if link.key.has_period && collator.is_some_and(|collator| !collator.is_deterministic()) {
+            return Err(Error::unsupported("a nondeterministic collation in a foreign key with PERIOD"));
         }
         if sets && child.generated == Generated::Always {
             return Err(Error::unsupported("a referential action that sets a GENERATED ALWAYS identity"));
@@ -252,13 +310,29 @@ async fn check_rows(ctx: &mut DdlContext<'_>, table: u32, key: &ForeignKeyDescri
         let parents = parents.as_mut().unwrap_or(&mut children);
         for values in keys {
             ctx.check_hold()?;
-            match link.parent_key(&values)? {
-                Some(entry) if parents.get(ctx, &entry).await?.is_some() => {}
-                _ => return Err(link.violation(Side::Child, &values, ctx.settings)),
+            if !has_parent(ctx, parents, &link, &values).await? {
+                return Err(link.violation(Side::Child, &values, ctx.settings));
             }
         }
     }
     Ok(())
+}
+
+async fn has_parent(
+    ctx: &mut DdlContext<'_>,
+    parents: &mut Reader,
+    link: &Link,
+    values: &[Datum],
+) -> Result<bool, Error> {
+    if !link.key.has_period {
+        let Some(entry) = link.parent_key(values)? else { return Ok(false) };
+        return Ok(parents.get(ctx, &entry).await?.is_some());
+    }
+    let Some(mut search) = ParentSearch::new(link, values, ctx.settings)? else { return Ok(false) };
+    while let Some(range) = search.next_ranges(1).pop() {
+        search.take(parents.page(ctx, &range, BATCH_ROWS).await?)?;
+    }
+    Ok(search.finish().is_some())
 }
 
 /// `what`, a table or a part of it, is dropped: the foreign keys that `needs` picks go too, or without `cascade` it is 2BP01.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use isochrone_catalog::bound::{Address, Binding, OWN_TABLE};
 use isochrone_catalog::descriptor::{
     ColumnDescriptor, ColumnTuning, CommentDescriptor, Generated, IndexDescriptor, IndexState,
-    TableDescriptor,
+    NotNullConstraint, TableDescriptor,
 };
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::objects::{Definition, ExtendedStatistics};
@@ -15,11 +15,13 @@ use isochrone_syntax::ast::LikeOption;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
+use crate::DdlContext;
+use crate::hierarchy::identity;
 use crate::indexes::{index, index_keys};
 use crate::sequence::SequenceChange;
-use crate::tables::create_table::{Parts, WantedCheck, WantedKey, check_columns, duplicate_column};
-use crate::tables::expressions;
-use crate::{DdlContext, drop};
+use crate::tables::create_table::{Parts, WantedCheck, check_columns, duplicate_column};
+use crate::tables::keys::WantedKey;
+use crate::tables::{expressions, not_null};
 
 /// One such clause.
 pub(crate) struct Like {
@@ -78,6 +80,13 @@ impl Like {
             }
             let mut new =
                 ColumnDescriptor { missing: None, comment: self.comment(&old.comment), ..old.clone() };
+            new.not_null = old.rejects_null();
+            new.not_null_constraint = NotNullConstraint {
+                name: not_null::copied_name(ctx, &self.source, old),
+                no_inherit: old.not_null_constraint.no_inherit,
+                comment: self.comment(&old.not_null_constraint.comment),
+                ..NotNullConstraint::default()
+            };
             new.tuning = ColumnTuning {
                 storage: old.tuning.storage.filter(|_| self.includes(LikeOption::Storage)),
                 compression: old.tuning.compression.filter(|_| self.includes(LikeOption::Compression)),
@@ -85,13 +94,13 @@ impl Like {
             };
             let option = match old.generated {
                 Generated::Never => LikeOption::Defaults,
-                Generated::Stored => LikeOption::Generated,
+                Generated::Stored | Generated::Virtual => LikeOption::Generated,
                 Generated::ByDefault | Generated::Always => LikeOption::Identity,
             };
             if !self.includes(option) {
                 (new.default, new.generated) = (None, Generated::Never);
             } else if old.is_identity()
-                && let Some(oid) = drop::owned_sequences(ctx, &self.source, Some(old.id)).pop()
+                && let Some(oid) = identity::sequence_of(ctx, &self.source, &old.name)
                 && let Some(s) = ctx.catalog().sequence_by_oid(oid)
             {
                 let options = SequenceChange {
@@ -111,9 +120,14 @@ impl Like {
         }
         for check in self.source.checks.iter().filter(|_| self.includes(LikeOption::Constraints)) {
             let (name, sql) = (Some(check.name.clone()), self.copy(ctx, &check.expr, Type::Bool, before)?);
-            parts.checks.push(WantedCheck { name, sql, no_inherit: check.no_inherit });
+            parts.checks.push(WantedCheck {
+                name,
+                sql,
+                no_inherit: check.no_inherit,
+                not_enforced: check.not_enforced,
+            });
         }
-        for index in self.indexes().filter(|i| i.constraint && !i.is_exclusion()) {
+        for index in self.indexes().filter(|i| i.is_key()) {
             let comment = self.comment(&index.comment);
             parts.keys.push(WantedKey { comment, ..WantedKey::of(&self.source, index) });
         }
@@ -156,7 +170,7 @@ impl Like {
         if self.includes(LikeOption::Statistics) {
             self.add_statistics(ctx, oid).await?;
         }
-        for old in self.indexes().filter(|i| !i.constraint || i.is_exclusion()) {
+        for old in self.indexes().filter(|i| !i.is_key()) {
             let table = ctx.table(oid)?;
             let mut new = IndexDescriptor {
                 comment: self.comment(&old.comment),

@@ -115,7 +115,7 @@ fn queue_child(link: &Arc<Link>, values: &Values, row: &[u8], x: &mut Exec<'_>) 
 
 fn queue_loss(link: &Arc<Link>, loss: Loss, x: &mut Exec<'_>) -> Result<(), Error> {
     let is_check = link.key.action(loss.1.is_none()) == ReferentialAction::NoAction;
-    if link.is_unindexed() && !(is_check && x.txn.deferred().defers(&link.key)) {
+    if link.is_unindexed() && !link.key.has_period && !(is_check && x.txn.deferred().defers(&link.key)) {
         x.state.charge(weight(&loss.0))?;
         x.state
             .noted

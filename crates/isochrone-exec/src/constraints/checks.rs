@@ -9,6 +9,8 @@
 //! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
 //! takes such a parent away later, in this transaction too, has a check of its own.
 
+mod periods;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -114,6 +116,9 @@ impl<'a> Checker<'a> {
     pub async fn check(&mut self, link: &Arc<Link>, side: Side, keys: BTreeSet<Values>) -> Result<(), Error> {
         let link = &self.lock(link).await?;
         let missing = self.hold_parents(link, keys).await?;
+        if link.key.has_period && side == Side::Parent {
+            return Box::pin(self.refuse_uncovered(link, &missing)).await;
+        }
         self.refuse_children(link, side, &missing).await
     }
 
@@ -182,6 +187,9 @@ impl<'a> Checker<'a> {
 
     /// The same among the partitions that the link knows.
     async fn hold_keys(&mut self, link: &Link, keys: BTreeSet<Values>) -> Result<BTreeSet<Values>, Error> {
+        if link.key.has_period {
+            return Box::pin(self.hold_periods(link, keys)).await;
+        }
         let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
         while keys.len() > 0 {
             self.txn.begin_statement();
@@ -296,8 +304,12 @@ impl<'a> Checker<'a> {
         if !is_own(self.txn, &key)? {
             self.txn.pin_since(KeyRange::point(&guard(&key)), since).map_err(kv_error)?;
         }
+        self.leave_mark(link, &key)
+    }
+
+    fn leave_mark(&mut self, link: &Link, key: &Key) -> Result<(), Error> {
         if link.is_unindexed() {
-            let mut mark = link.marks(&key).start;
+            let mut mark = link.marks(key).start;
             mark.extend(self.txn.id().0.to_be_bytes());
             self.txn.put_entry(mark, None).map_err(kv_error)?;
         }
@@ -311,9 +323,22 @@ impl<'a> Checker<'a> {
         side: Side,
         keys: &BTreeSet<Values>,
     ) -> Result<(), Error> {
+        match self.find_child(link, keys, side == Side::Parent).await? {
+            Some(values) => Err(link.violation(side, &values, self.settings)),
+            None => Ok(()),
+        }
+    }
+
+    /// One of the keys that a child has, whom nobody is deleting. `pin`: as for [`Checker::children`].
+    async fn find_child(
+        &mut self,
+        link: &Link,
+        keys: &BTreeSet<Values>,
+        pin: bool,
+    ) -> Result<Option<Values>, Error> {
         while !keys.is_empty() {
             let mut found = None;
-            self.children(link, keys, side == Side::Parent, &mut |values, row| {
+            self.children(link, keys, pin, &mut |values, row| {
                 found = Some((values.clone(), row));
                 Ok(ControlFlow::Break(()))
             })
@@ -332,7 +357,7 @@ impl<'a> Checker<'a> {
                 Some(value) => {
                     let child = link.child_rows.decode(&row, &value)?;
                     if link.of_child(&child, self.settings)?.as_ref() == Some(&values) {
-                        return Err(link.violation(side, &values, self.settings));
+                        return Ok(Some(values));
                     }
                 }
                 None if self.txn.isolation() == Isolation::RepeatableRead => {
@@ -341,7 +366,7 @@ impl<'a> Checker<'a> {
                 None => release_unused(self.txn, &row)?,
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// A page of children or of their marks, and the timestamp at which it was so. `is_read`: SERIALIZABLE
@@ -426,6 +451,17 @@ impl<'a> Checker<'a> {
         Ok(pages.into_iter().map(move |page| (page, since)))
     }
 
+    async fn pin_marks(&mut self, link: &Link, keys: &BTreeSet<Values>) -> Result<(), Error> {
+        for values in keys {
+            let Some(marks) = link.parent_key(values)?.map(|key| link.marks(&key)) else { continue };
+            // Finds nothing, but reads above marks that may have been acknowledged (R5).
+            let (_, since) = self.page(&marks, BATCH_ROWS, false).await?;
+            self.txn.pin_since(marks, since).map_err(kv_error)?;
+            self.pause(1).await?;
+        }
+        Ok(())
+    }
+
     /// Without an index: one pass over the table for all keys. It is not validated; the marks are, from before it began.
     async fn scan_children(
         &mut self,
@@ -434,12 +470,8 @@ impl<'a> Checker<'a> {
         pin: bool,
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
-        for values in keys.iter().filter(|_| pin) {
-            let Some(marks) = link.parent_key(values)?.map(|key| link.marks(&key)) else { continue };
-            // Finds nothing, but reads above marks that may have been acknowledged (R5).
-            let (_, since) = self.page(&marks, BATCH_ROWS, false).await?;
-            self.txn.pin_since(marks, since).map_err(kv_error)?;
-            self.pause(1).await?;
+        if pin {
+            self.pin_marks(link, keys).await?;
         }
         let mut rest = Some(index_range(link.child.table_id, 0));
         while let Some(range) = rest {

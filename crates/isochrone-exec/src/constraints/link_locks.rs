@@ -91,10 +91,11 @@ impl LinkLocks<'_> {
     /// Whether others have made a foreign key refer to a locked table since a statement was planned (FK4).
     pub(crate) fn has_new_references(&self, oid: u32, planned: &CatalogSnapshot) -> bool {
         let committed = self.committed();
-        let is_known = |key: u32| planned.referring(oid).any(|(_, known)| known.oid == key);
+        let is_known =
+            |key: u32| planned.referring(oid).any(|(_, known)| known.oid == key && !known.not_enforced);
         // A transaction that has dropped one itself holds a strong lock.
         !self.locks.holds_at_least(Relation { database: self.database, oid }, Mode::Share)
-            && committed.referring(oid).any(|(_, key)| !is_known(key.oid))
+            && committed.referring(oid).any(|(_, key)| !key.not_enforced && !is_known(key.oid))
     }
 
     /// Locks both tables, and gives the link between them as they are now.
@@ -131,7 +132,10 @@ impl LinkLocks<'_> {
 
 /// Would a check read, at the transaction's snapshot, a table or an index that was built since (OS2, OS3)?
 fn reads_new_storage(then: &Link, now: &Link, isolation: Isolation) -> bool {
-    let children = |link: &Link| (link.child.table_id, link.children.as_ref().map(|index| index.index_id));
+    let children = |link: &Link| {
+        let index = link.children.as_ref().or(link.group_children.as_ref());
+        (link.child.table_id, index.map(|index| index.index_id))
+    };
     isolation != Isolation::ReadCommitted && then.parent.table_id != now.parent.table_id
         || isolation == Isolation::Serializable && children(then) != children(now)
 }

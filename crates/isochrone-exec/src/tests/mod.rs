@@ -176,6 +176,7 @@ impl Db {
             let mut column = ColumnDescriptor {
                 collation: None,
                 tuning: Default::default(),
+                not_null_constraint: Default::default(),
                 is_relabeled: false,
                 domain: None,
                 id,
@@ -219,6 +220,7 @@ impl Db {
             columns.push(ColumnDescriptor {
                 collation: None,
                 tuning: Default::default(),
+                not_null_constraint: Default::default(),
                 is_relabeled: false,
                 domain: None,
                 id,

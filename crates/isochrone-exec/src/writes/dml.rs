@@ -148,7 +148,7 @@ fn failing_row(row: &[Datum], table: &TableDescriptor, x: &Exec<'_>) -> String {
         .filter(|(_, c)| !c.hidden)
         .map(|(d, c)| {
             if d.is_null() {
-                return "null".to_owned();
+                return if c.is_virtual() { "virtual" } else { "null" }.to_owned();
             }
             let s = text::to_text(d, &c.ty, x.eval.settings);
             if s.chars().count() > 64 { s.chars().take(64).chain("...".chars()).collect() } else { s }
@@ -166,6 +166,8 @@ pub(crate) fn check_row(
 ) -> Result<(), Error> {
     let table = &writer.table;
 
+    // A trigger may have assigned to them.
+    writer.virtuals.iter().for_each(|(at, _)| row[*at] = Datum::Null);
     for (at, formula) in &writer.generated {
         row[*at] = formula.eval(row, x.eval, x.sequences)?;
     }
@@ -174,7 +176,11 @@ pub(crate) fn check_row(
     }
     check_forms(row, &**x.store)?;
     for p in &writer.not_null {
-        if row[*p].is_null() {
+        let is_null = match writer.virtuals.iter().find(|(at, _)| at == p) {
+            Some((_, formula)) => formula.eval(row, x.eval, x.sequences)?.is_null(),
+            None => row[*p].is_null(),
+        };
+        if is_null {
             let column = &table.columns[*p].name;
             return Err(Error::new(
                 SqlState::NOT_NULL_VIOLATION,

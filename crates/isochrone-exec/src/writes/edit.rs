@@ -104,7 +104,8 @@ fn update(plan: &UpdatePlan, x: &Exec<'_>) -> Option<(Key, Edit)> {
         && plan.indexes.is_empty()
         && plan.returning.is_none()
         && plan.values.items.is_empty()
-        && writer.generated.is_empty();
+        && writer.generated.is_empty()
+        && !writer.virtuals.iter().any(|(at, _)| writer.not_null.contains(at) || plan.set.contains(at));
     let (key, mut old) = selection(scan_of(&plan.input).filter(|_| is_plain)?, x)?;
     let mut set = Vec::from_iter(plan.set.iter().copied().zip(&plan.values.exprs));
     set.sort_unstable_by_key(|(at, _)| writer.table.columns[*at].id);

@@ -163,8 +163,13 @@ impl Binder<'_> {
         let alias: Arc<str> = table.name.as_str().into();
         let mut out = Vec::new();
         for c in &table.checks {
-            let entries = Self::table_entries(table, cols, &alias);
-            let e = self.stored_expr(&c.expr, Stored::of(table, false), entries)?;
+            // Each check has its place in the list, also if it is NOT ENFORCED.
+            let mut e = Expr::bool(true);
+            if !c.not_enforced {
+                let entries = Self::table_entries(table, cols, &alias);
+                e = self.stored_expr(&c.expr, Stored::of(table, false), entries)?;
+                self.expand_virtual(table, cols, &mut e)?;
+            }
             out.push((CheckKind::Constraint(c.name.clone()), self.boolean(e, "CHECK")?));
         }
         Ok(out)
@@ -222,7 +227,7 @@ impl Binder<'_> {
                 _ => false,
             };
             match (column.generated, i.overriding) {
-                (Generated::Always, None) | (Generated::Stored, _) if !defaulted() => {
+                (Generated::Always, None) | (Generated::Stored | Generated::Virtual, _) if !defaulted() => {
                     return Err(not_insertable(column));
                 }
                 (Generated::Always | Generated::ByDefault, Some(Overriding::User)) if !defaulted() => {
@@ -478,7 +483,7 @@ impl Binder<'_> {
                     )));
                 }
                 let column = &table.columns[p];
-                let is_fixed = column.generated == Generated::Stored
+                let is_fixed = column.is_generated()
                     || column.generated == Generated::Always && !self.catalog.is_applying();
                 if is_fixed && !is_default(value) {
                     return Err(generated(

@@ -168,13 +168,22 @@ impl Formula {
 
     /// The expression over a statement's column ids; `None` if it is too deep for an ordinary stack.
     pub fn over(&self, cols: &[ColId]) -> Option<Expr> {
-        let mut expr = (self.expr.depth() == Depth::Shallow).then(|| Expr::clone(&self.expr))?;
+        (self.expr.depth() == Depth::Shallow).then(|| self.copy_over(cols))
+    }
+
+    /// The same for a binder whose stack is deep enough. Fails if the current role may not evaluate it.
+    pub(super) fn inlined(&self, cols: &[ColId]) -> Result<Expr, Error> {
+        self.refusal.clone().map_or_else(|| Ok(self.copy_over(cols)), Err)
+    }
+
+    fn copy_over(&self, cols: &[ColId]) -> Expr {
+        let mut expr = Expr::clone(&self.expr);
         expr.rewrite(&mut |e| {
             if let Kind::Slot(at) = e.kind {
                 e.kind = Kind::Col(cols[at]);
             }
         });
-        Some(expr)
+        expr
     }
 }
 
@@ -205,7 +214,7 @@ impl Binder<'_> {
         text: &str,
         yields: Yields,
     ) -> Result<Formula, Error> {
-        let entries = self.row_entries(table, &table.name).0;
+        let (entries, cols) = self.row_entries(table, &table.name);
         let expr =
             self.stored_expr(text, Stored::of(table, false).yielding(yields.literal_type()), entries)?;
         let collation = self.collations.operands.as_ref().and_then(|own| own.first()).cloned();
@@ -219,6 +228,9 @@ impl Binder<'_> {
             return Err(Error::unsupported(
                 "setval, an advisory lock or a large object in the definition of a table",
             ));
+        }
+        if self.folds {
+            self.expand_virtual(table, &cols, &mut expr)?;
         }
         let mut draws = Vec::new();
         expr.rewrite(&mut |e| match e.kind {

@@ -84,6 +84,7 @@ mod variables;
 pub mod view;
 pub mod view_origins;
 pub mod view_target;
+mod virtual_columns;
 mod waiting;
 mod window;
 mod with;
@@ -91,7 +92,7 @@ mod with;
 use std::sync::Arc;
 
 use isochrone_catalog::bound::{Address, Binding, is_bound};
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::relation::CatalogView;
 use isochrone_syntax::Span;
 use isochrone_syntax::ast;
@@ -447,7 +448,8 @@ impl<'a> Binder<'a> {
             }
             ast::Dml::Merge(m) => {
                 self.with_clause(m.with.as_ref())?;
-                self.merge(m).map(|m| Bound::Merge(Box::new(m)))
+                let merge = Bound::Merge(Box::new(self.merge(m)?));
+                self.expand_virtual_in_change(merge)
             }
             ast::Dml::Call(call) => {
                 self.at_top = false;
@@ -683,14 +685,14 @@ impl<'a> Binder<'a> {
     pub(crate) fn default_of(&mut self, table: &TableDescriptor, position: usize) -> Result<Expr, Error> {
         let column = &table.columns[position];
         if let Some((view, position)) = self.through(table).and_then(|t| t.default_of(position)) {
-            if column.generated == Generated::Stored {
+            if column.is_generated() {
                 return Err(dml::not_insertable(column));
             }
             return self.default_of(&view, position);
         }
         // A generated column is computed when its row is whole.
         let default = self.catalog.names().map_or(column.default.as_ref(), |names| names.default_of(column));
-        match default.filter(|_| column.generated != Generated::Stored) {
+        match default.filter(|_| !column.is_generated()) {
             None if column.domain.is_some() && default.is_none() => {
                 self.coerce(Expr::constant(Datum::Null, column.ty), column.declared())
             }

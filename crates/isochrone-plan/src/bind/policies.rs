@@ -123,11 +123,12 @@ impl Binder<'_> {
         Subject { table, cols, role }: Subject,
         condition: &Arc<ViewDescriptor>,
     ) -> Result<Expr, Error> {
-        self.within(&as_view(table, condition), condition, role, |binder| {
+        let mut holds = self.within(&as_view(table, condition), condition, role, |binder| {
             let tree = open(&condition.query, parse_stored_expression, binder.catalog.names(), &[])?;
             binder.enter(&tree)?;
             binder.policy_condition(&tree, &condition.sources, table, cols)
-        })
+        })?;
+        self.expand_virtual(table, cols, &mut holds).map(|()| holds)
     }
 
     /// What must hold for each of these commands, by their letters: one permissive policy and all restrictive ones.

@@ -44,7 +44,7 @@ impl Binder<'_> {
         if table.is_partitioned() || table.partition_of().is_some() {
             visible.sort_by_key(|(column, _)| &column.name);
         }
-        for (column, col) in visible {
+        for (column, col) in visible.into_iter().filter(|(column, _)| !column.is_virtual()) {
             self.note_use(*col);
             args.push(Expr::col(*col, column.ty));
         }

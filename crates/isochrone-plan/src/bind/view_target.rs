@@ -285,6 +285,9 @@ impl Binder<'_> {
         let mut through =
             Through { layers, conditions: Vec::new(), barriers: Vec::new(), computed: BTreeMap::new() };
         through.take_apart(rel);
+        for e in through.conditions.iter_mut().chain(through.computed.values_mut()) {
+            self.expand_virtual(&table, &cols, e)?;
+        }
         self.through = Some(through);
         Ok(table)
     }
@@ -373,6 +376,7 @@ impl Binder<'_> {
         bind: impl FnOnce(&mut Self) -> Result<Bound, Error>,
     ) -> Result<Bound, Error> {
         let bound = bind(self)?;
+        let bound = self.expand_virtual_in_change(bound)?;
         let role = self.require_change(&bound);
         let mut bound = self.through_view(bound)?;
         self.restrict_change(&mut bound, role).map(|()| bound)

@@ -16,6 +16,7 @@ pub(crate) mod outer_joins;
 mod prune;
 pub(crate) mod push;
 pub(crate) mod subqueries;
+mod virtual_columns;
 
 use std::collections::BTreeSet;
 
@@ -31,6 +32,8 @@ struct Root<'b> {
     rel: &'b mut Rel,
     cols: Vec<ColId>,
     exprs: Vec<&'b mut Expr>,
+    /// The first column id of the table that is changed.
+    target: Option<ColId>,
 }
 
 fn values<N>(list: &mut [(N, Expr)]) -> impl Iterator<Item = &mut Expr> {
@@ -39,8 +42,8 @@ fn values<N>(list: &mut [(N, Expr)]) -> impl Iterator<Item = &mut Expr> {
 
 impl<'b> Root<'b> {
     fn of(bound: &'b mut Bound) -> Root<'b> {
-        let mut exprs = Vec::new();
-        let (rel, cols, returning) = match bound {
+        let (mut exprs, has_target) = (Vec::new(), !matches!(bound, Bound::Query(_) | Bound::Insert(_)));
+        let (rel, cols, returning): (_, Vec<ColId>, _) = match bound {
             Bound::Query(q) => (&mut q.rel, q.out.iter().map(|o| o.col).collect(), None),
             Bound::Insert(i) => {
                 exprs.extend(values(&mut i.checks));
@@ -82,7 +85,7 @@ impl<'b> Root<'b> {
             }
         };
         exprs.extend(returning.into_iter().flat_map(|r| r.exprs_mut()));
-        Root { rel, cols, exprs }
+        Root { target: cols.first().copied().filter(|_| has_target), rel, cols, exprs }
     }
 }
 
@@ -97,12 +100,14 @@ pub(crate) fn rewrite<'b>(
         let height = inline_with::inline(&mut binder.ctes, &mut roots);
         binder.stands_on(height)?;
     }
-    for cte in binder.ctes.iter_mut().filter(|cte| !cte.is_inlined) {
+    let mut ctes = std::mem::take(&mut binder.ctes);
+    for cte in ctes.iter_mut().filter(|cte| !cte.is_inlined) {
         let cols = cte.out.iter().map(|o| o.col).collect();
-        roots.push(Root { rel: &mut cte.rel, cols, exprs: Vec::new() });
+        roots.push(Root { rel: &mut cte.rel, cols, exprs: Vec::new(), target: None });
     }
+    virtual_columns::expand(binder, &mut roots)?;
     let mut pruner = prune::Pruner { settings, used: BTreeSet::new() };
-    for Root { rel, cols, mut exprs } in roots {
+    for Root { rel, cols, mut exprs, .. } in roots {
         if settings.applies(Rule::MergeSubqueries) {
             let mut merge = |rel: &mut Rel| merge_subqueries::merge(rel, &binder.cols);
             rel.transform(&mut merge);
@@ -112,5 +117,6 @@ pub(crate) fn rewrite<'b>(
         exprs.into_iter().for_each(|e| pruner.expr(e));
         pruner.rel(rel);
     }
+    binder.ctes = ctes;
     Ok(pruner.used)
 }

@@ -154,14 +154,14 @@ impl Planner<'_, '_> {
         let any = !changes.updates.is_empty() && table.triggers.has(Timing::Before, Event::Update);
         let updated = |id: u32| any || table.position(id).is_some_and(|at| changes.updates.contains(&at));
         let moves = table.primary.columns.iter().any(|(id, _)| updated(*id));
-        for key in &table.foreign_keys {
+        for key in table.foreign_keys.iter().filter(|key| !key.not_enforced) {
             if changes.inserts || moves || key.columns.iter().any(|(id, _)| updated(*id)) {
                 writer.parents.push(Link::new(catalog, table, key)?);
             }
         }
         for parent in [table].into_iter().chain(catalog.partition_ancestors(table)) {
             let is_updated = |id: u32| table.column_like(parent, id).is_some_and(updated);
-            for (child, key) in catalog.referring(parent.oid) {
+            for (child, key) in catalog.referring(parent.oid).filter(|(_, key)| !key.not_enforced) {
                 if !changes.deletes && !key.columns.iter().any(|(_, id)| is_updated(*id)) {
                     continue;
                 }

@@ -175,6 +175,7 @@ impl Exclusion {
 
     /// `None` if the row can have no rival.
     pub fn probe(&self, row: &[Datum], settings: &Settings) -> Result<Option<Probe>, Error> {
+        self.check_period(row, settings)?;
         let Some(values) = self.values(row, settings)? else { return Ok(None) };
         let mut group = Vec::new();
         for (element, value) in self.elements.iter().zip(&values).filter(|(element, _)| element.is_equality())
@@ -189,6 +190,21 @@ impl Exclusion {
         let spans = self.spans(row, &values, settings)?;
         let probe = Probe { row: Some(self.rows.key(row)?), values, group: fnv64(&group), spans };
         Ok(Some(probe).filter(|probe| !probe.spans.as_ref().is_some_and(Vec::is_empty)))
+    }
+
+    /// 23514 for an empty range WITHOUT OVERLAPS. It overlaps nothing, so its key would not be unique.
+    fn check_period(&self, row: &[Datum], settings: &Settings) -> Result<(), Error> {
+        let period = self.elements.last().filter(|_| self.index().without_overlaps);
+        let Some(period @ Element { source: Source::Column(at), .. }) = period else { return Ok(()) };
+        if row[*at].is_null() || period.holds(&row[*at], &row[*at], settings)? {
+            return Ok(());
+        }
+        let (table, column) = (self.rows.table(), &self.rows.table().columns[*at].name);
+        let message = format!(
+            "empty WITHOUT OVERLAPS value found in column \"{column}\" in relation \"{}\"",
+            table.name
+        );
+        Err(Error::new(SqlState::CHECK_VIOLATION, message))
     }
 
     fn spans(

@@ -5,6 +5,7 @@ pub mod check;
 pub(crate) mod dml;
 pub mod exclusion;
 pub(crate) mod merge;
+pub mod periods;
 pub mod references;
 pub mod returning;
 pub mod revert;

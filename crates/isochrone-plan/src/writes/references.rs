@@ -158,9 +158,11 @@ pub struct Link {
     losing_at: Vec<usize>,
     /// The child's index on the key, if it has one.
     pub children: Option<Lookup>,
+    /// With PERIOD there is none. This one finds the children of a group ([`super::periods`]).
+    pub group_children: Option<Lookup>,
 }
 
-fn incomplete(key: &ForeignKeyDescriptor) -> Error {
+pub(super) fn incomplete(key: &ForeignKeyDescriptor) -> Error {
     Error::internal(format!("a part of foreign key \"{}\" is missing", key.name))
 }
 
@@ -195,10 +197,22 @@ impl Link {
                 .all(|(c, p)| alike(child.columns[*c].ty, parent.columns[*p].ty));
             let mut indexes = child.named_indexes().filter(|i| unconverted && i.state == IndexState::Public);
             let unique = parent.named_indexes().find(|i| i.id == key.parent_index)?;
-            let parents = Lookup::new(parent, unique, &parent_ids)?;
+            let parents = match key.has_period {
+                true => Lookup {
+                    table_id: parent.table_id,
+                    index_id: unique.id,
+                    columns: Vec::new(),
+                    collated: None,
+                },
+                false => Lookup::new(parent, unique, &parent_ids)?,
+            };
+            let equal_ids = &child_ids[..child_ids.len() - usize::from(key.has_period)];
             let agrees = |own: &Lookup| (0..child_ids.len()).all(|n| own.equality(n) == parents.equality(n));
+            let index = indexes.find_map(|i| Lookup::new(child, i, equal_ids).filter(agrees));
+            let (children, group_children) = if key.has_period { (None, index) } else { (index, None) };
             Some(Link {
-                children: indexes.find_map(|i| Lookup::new(child, i, &child_ids).filter(agrees)),
+                children,
+                group_children,
                 parents,
                 key: key.clone(),
                 child: child.clone(),
@@ -248,6 +262,15 @@ impl Link {
         })
     }
 
+    /// The parent, or that partition. `None`: these values match no row.
+    pub(super) fn table_for(&self, values: &[Datum]) -> Result<Option<&Arc<TableDescriptor>>, Error> {
+        match &self.partitions {
+            _ if values.iter().any(Datum::is_null) => Ok(None),
+            Some(_) => self.partition(values),
+            None => Ok(Some(&self.parent)),
+        }
+    }
+
     /// The unique index that would have these values, and their key in it. `None`: they match no row.
     pub fn parent_entry(&self, values: &[Datum]) -> Result<Option<(Cow<'_, Lookup>, Key)>, Error> {
         let index = match (&self.partitions, self.partition(values)?) {
@@ -271,6 +294,11 @@ impl Link {
 
     /// Where the parent's unique index has these values; `None`: they match no row.
     pub fn parent_key(&self, values: &[Datum]) -> Result<Option<Key>, Error> {
+        if self.key.has_period {
+            return self
+                .table_for(values)?
+                .map_or(Ok(None), |table| super::periods::parent_key(self, table, values));
+        }
         Ok(self.parent_entry(values)?.map(|(_, key)| key))
     }
 

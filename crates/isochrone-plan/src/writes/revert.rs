@@ -39,9 +39,9 @@ impl RevertPlan {
             let cols = planner.binder.table_cols(table);
             let checks = planner.binder.checks(table, &cols)?;
             let (checks, mut defaults) = (planner.checks(checks, &cols)?, Vec::new());
-            for at in table.visible_positions().filter(|at| table.columns[*at].default.is_some()) {
+            for at in table.stored_positions().filter(|at| table.columns[*at].default.is_some()) {
                 let default = planner.binder.default_of(table, at)?;
-                if table.columns[at].not_null || default.is_volatile() {
+                if table.columns[at].rejects_null() || default.is_volatile() {
                     defaults.push((at, planner.exprs(vec![default], &[])?));
                 }
             }
@@ -58,11 +58,12 @@ fn linked_writer(table: &Arc<TableDescriptor>, view: &dyn CatalogView) -> Result
         Link::new(catalog, child, &ForeignKeyDescriptor { on_delete, on_update, ..key.clone() })
     };
     let mut writer = TableWriter::new(table, view)?;
-    for key in &table.foreign_keys {
+    for key in table.foreign_keys.iter().filter(|key| !key.not_enforced) {
         writer.parents.push(link(table, key)?);
     }
     // The partitions of a partitioned child have clones of its key (HI3).
-    for (child, key) in catalog.referring_to_rows(table).into_iter().filter(|(c, _)| !c.is_partitioned()) {
+    let referring = catalog.referring_to_rows(table).into_iter();
+    for (child, key) in referring.filter(|(child, key)| !child.is_partitioned() && !key.not_enforced) {
         writer.children.push(link(child, key)?.for_rows_of(table));
     }
     Ok(writer)

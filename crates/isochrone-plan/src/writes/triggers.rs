@@ -85,7 +85,12 @@ impl Planner<'_, '_> {
                     let when =
                         trigger.when.as_ref().map(|text| bind_when(self.binder, table, text)).transpose()?;
                     let when = when
-                        .map(|(condition, cols)| self.exprs(vec![condition], &cols.concat()))
+                        .map(|(mut condition, cols)| {
+                            for row in &cols {
+                                self.binder.expand_virtual(table, row, &mut condition)?;
+                            }
+                            self.exprs(vec![condition], &cols.concat())
+                        })
                         .transpose()?;
                     all.entry(table.oid)
                         .or_default()

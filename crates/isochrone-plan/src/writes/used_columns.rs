@@ -38,7 +38,8 @@ pub(super) fn note(input: &mut Node, mut used: BTreeSet<usize>, writer: &TableWr
     let indexes = (1..).zip(&writer.indexes).filter(|(n, codec)| indexes.contains(n) || codec.index().unique);
     used.extend(indexes.flat_map(|(_, codec)| codec.reads()));
     used.extend(writer.table.unique_positions());
-    used.extend(writer.generated.iter().flat_map(|(_, formula)| formula.reads()));
+    let checked = writer.virtuals.iter().filter(|(at, _)| writer.not_null.contains(at));
+    used.extend(writer.generated.iter().chain(checked).flat_map(|(_, formula)| formula.reads()));
     used.extend(writer.parents.iter().flat_map(|link| &link.child_at));
     scan.used = Some(column_set(used.into_iter().map(|at| writer.table.columns[at].id)));
 }

@@ -47,6 +47,48 @@ async fn a_view_keeps_the_system_tables_that_it_was_made_with() {
 }
 
 #[tokio::test]
+async fn tables_get_no_new_form_until_the_upgrade_is_finished() {
+    let store = TestStore::upgrading(1).remove(0);
+    store.raise_version(3);
+    let mut c = Client::new(&database_on(store.clone())).await;
+    c.ok("create table t (id int primary key, a int constraint given not null, b int)").await;
+    c.ok("create table parts (k int, id int) partition by list (k)").await;
+    let stored = [
+        "alter table t add constraint has_b not null b not valid",
+        "alter table t rename constraint t_a_not_null to has_a",
+        "comment on constraint t_id_not_null on t is 'the key'",
+        "create table a (x int not null no inherit)",
+        "alter table t add v int generated always as (a + 1)",
+        "alter table t add check (a > 0) not enforced",
+        "alter table t add foreign key (a) references t not enforced",
+        "create table b (k int4range, r int4range, primary key (k, r without overlaps))",
+        "alter table parts add exclude (k with =)",
+        "alter table parts add foreign key (id) references t not valid",
+    ];
+    for statement in stored {
+        assert!(c.run(statement).await.contains("55000"), "{statement}");
+    }
+    store.finish_upgrade();
+    for statement in stored {
+        c.ok(statement).await;
+    }
+}
+
+#[tokio::test]
+async fn not_null_constraints_are_listed_only_under_18() {
+    const LISTED: &str = "select conname, pg_get_constraintdef(oid) from pg_constraint \
+        where conrelid = 'u'::regclass order by 1";
+    let db = database();
+    let mut earlier = Client::new(&db).await;
+    earlier.ok("alter database isochrone set postgres_version = 18").await;
+    let mut later = Client::new(&db).await;
+    later.ok("create table t (a int not null, b int constraint given not null no inherit)").await;
+    later.ok("alter table t rename to u").await;
+    assert_eq!(later.rows(LISTED).await, ["given|NOT NULL b NO INHERIT", "t_a_not_null|NOT NULL a"]);
+    assert!(earlier.rows(LISTED).await.is_empty());
+}
+
+#[tokio::test]
 async fn nothing_new_is_stored_until_the_upgrade_is_finished() {
     let store = TestStore::upgrading(1).remove(0);
     let mut c = Client::new(&database_on(store.clone())).await;

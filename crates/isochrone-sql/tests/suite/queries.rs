@@ -94,6 +94,21 @@ async fn an_upsert_tells_nothing_of_a_hidden_row() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn constraints_have_names_and_states() {
+    as_recorded("constraint_states").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn virtual_columns_are_computed_when_read() {
+    as_recorded("virtual_columns").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn periods_do_not_overlap_and_cover_their_children() {
+    as_recorded("periods").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn triggers_fire_for_generated_columns() {
     as_recorded("generated_triggers").await;
 }

@@ -111,6 +111,32 @@ pub(crate) fn spans(value: &Datum) -> &[Span] {
     if let Datum::Ranges(r) = value { &r.spans } else { &[] }
 }
 
+/// Whether two ranges or multiranges have a value in common.
+pub fn overlap(a: &Datum, b: &Datum) -> bool {
+    let others = spans(b);
+    spans(a).iter().any(|span| {
+        let next = others.partition_point(|other| other.upper <= span.lower);
+        others.get(next).is_some_and(|other| other.lower < span.upper)
+    })
+}
+
+/// Whether these ranges or multiranges together contain another.
+pub fn covers<'a>(parts: impl Iterator<Item = &'a Datum>, whole: &Datum) -> bool {
+    let mut parts = Vec::from_iter(parts.flat_map(spans));
+    parts.sort_unstable();
+    let (mut parts, mut reached) = (parts.into_iter().peekable(), &Cut::Bottom);
+    for span in spans(whole) {
+        reached = reached.max(&span.lower);
+        while let Some(part) = parts.next_if(|part| part.lower <= *reached) {
+            reached = reached.max(&part.upper);
+        }
+        if *reached < span.upper {
+            return false;
+        }
+    }
+    true
+}
+
 /// Sorts spans, and joins those that overlap or touch.
 pub(crate) fn union(all: impl IntoIterator<Item = Result<Span>>, settings: &Settings) -> Result<Vec<Span>> {
     // A heap, unlike a sort, can be interrupted.

@@ -158,8 +158,8 @@ impl Conversion {
         }
         let outputs = self.outputs.iter().map(|at| at.map_or(Datum::Null, |at| std::mem::take(&mut row[at])));
         let (row, table) = (Vec::from_iter(outputs), &self.new);
-        if let Some(at) = table.columns.iter().zip(&row).position(|(c, value)| c.not_null && value.is_null())
-        {
+        let mut values = table.columns.iter().zip(&row);
+        if let Some(at) = values.position(|(c, value)| c.not_null && !c.is_virtual() && value.is_null()) {
             return Err(contains_null(table, at));
         }
         for (name, condition) in &self.checks {

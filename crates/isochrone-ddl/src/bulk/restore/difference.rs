@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use isochrone_base::{Key, Timestamp, Value};
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::publication::{OPERATIONS, Publication};
 use isochrone_catalog::rows::RowCodec;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
@@ -523,9 +523,7 @@ impl<'a> Difference<'a> {
         let mut needed = table.key_positions(&table.primary);
         match table.identity_index() {
             Some(index) => needed.extend(table.key_positions(index)),
-            None => needed.extend(
-                table.visible_positions().filter(|at| table.columns[*at].generated != Generated::Stored),
-            ),
+            None => needed.extend(table.visible_positions().filter(|at| !table.columns[*at].is_generated())),
         }
         let places = Vec::from_iter(table.columns.iter().map(|column| last.position_of(&column.name)));
         let value = |row: &[Datum], at: usize| {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_catalog::Names;
 use isochrone_catalog::bound::Address;
-use isochrone_catalog::descriptor::{Generated, IndexState, TableDescriptor};
+use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::grants::{Grants, Kind};
 use isochrone_catalog::objects::Definition;
 use isochrone_catalog::type_names::extension_of;
@@ -135,10 +135,10 @@ impl Inventory {
         whole.extend(table.inheritance.parents.iter().copied().chain(table.topic_source()).map(Address::of));
         for c in table.columns.iter().filter(|column| !column.hidden) {
             let mut used = used_by(&|part| part == Part::Column(c.id));
-            if c.default.is_some() && c.generated != Generated::Stored {
+            if c.default.is_some() && !c.is_generated() {
                 parts.push(part("the default of column", &c.id, &c.name, used.clone()));
             }
-            parts.extend(c.not_null.then(|| part("NOT NULL on column", &c.id, &c.name, Vec::new())));
+            parts.extend(c.rejects_null().then(|| part("NOT NULL on column", &c.id, &c.name, Vec::new())));
             used.push(self.address_of(c.declared()));
             used.extend(c.collation.iter().map(|collation| Address::of(collation.oid())));
             // A view or a domain goes with its column.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::SessionView;
-use isochrone_catalog::descriptor::{Generated, TableDescriptor};
+use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_plan::bind::formula::{Yields, fixed_settings};
 use isochrone_plan::definition::{self, Comparison, Purpose, Site};
 use isochrone_plan::scalar::deparse;
@@ -151,7 +151,7 @@ impl Retype<'_, '_> {
                 sql = exact;
             } else if !parse_stored_expression(&sql)?.as_string().is_some_and(|s| self.keeps_value(s, using))
             {
-                let is_generated = column.generated == Generated::Stored;
+                let is_generated = column.is_generated();
                 let message = format!(
                     "{} for column \"{}\" cannot be cast automatically to type {}",
                     if is_generated { "generation expression" } else { "default" },

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use isochrone_base::memory::Account;
 use isochrone_catalog::bound::sql_of;
-use isochrone_catalog::descriptor::{ColumnDescriptor, Generated, TableDescriptor};
+use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::former_key;
 use isochrone_catalog::relation::Sequences;
 use isochrone_catalog::routines::{Event, Timing};
@@ -219,7 +219,7 @@ async fn missing_values(
         || table.is_partitioned()
         || rerouting_ancestor(&session.names(), table).is_some()
         || !table.foreign_keys.is_empty()
-        || table.columns.iter().any(|c| c.generated == Generated::Stored || c.domain.is_some())
+        || table.columns.iter().any(|c| c.is_generated() || c.domain.is_some())
         || table.indexes.iter().any(|i| i.deferrable || i.is_exclusion())
     {
         return Ok(None);
@@ -462,7 +462,8 @@ impl CopyIn {
                         }
                     };
                 }
-                let wrong = self.table.columns.iter().zip(&row).find(|(c, d)| c.not_null && d.is_null());
+                let wrong =
+                    self.table.columns.iter().zip(&row).find(|(c, d)| c.rejects_null() && d.is_null());
                 if let Some((column, _)) = wrong {
                     return Err(not_null(&self.table, column));
                 }
@@ -498,13 +499,12 @@ fn line_of(table: &str, line: u64) -> String {
 pub(crate) fn copied_columns(table: &TableDescriptor, named: &[Ident]) -> Result<Vec<String>, Error> {
     check_list(named.len())?;
     let named = Vec::from_iter(named.iter().map(|name| name.value.clone()));
-    let generated = |c: &ColumnDescriptor| c.generated == Generated::Stored;
-    if let Some(column) = table.columns.iter().find(|c| generated(c) && named.contains(&c.name)) {
+    if let Some(column) = table.columns.iter().find(|c| c.is_generated() && named.contains(&c.name)) {
         return Err(Error::new(
             SqlState::INVALID_COLUMN_REFERENCE,
             format!("column \"{}\" is a generated column", column.name),
         ));
     }
-    let all = table.columns.iter().filter(|c| !c.hidden && !generated(c)).map(|c| c.name.clone());
+    let all = table.columns.iter().filter(|c| !c.hidden && !c.is_generated()).map(|c| c.name.clone());
     Ok(if named.is_empty() { all.collect() } else { named })
 }

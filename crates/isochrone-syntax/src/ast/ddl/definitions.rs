@@ -117,7 +117,7 @@ pub enum CastUse {
 #[derive(Clone, PartialEq, Debug)]
 pub struct CreateStatistics {
     pub if_not_exists: bool,
-    pub name: Name,
+    pub name: Option<Name>,
     pub kinds: Vec<String>,
     /// Columns and expressions.
     pub keys: Vec<Expr>,

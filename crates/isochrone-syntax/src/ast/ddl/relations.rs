@@ -67,6 +67,7 @@ pub struct ColumnDefinition {
     pub name: String,
     /// The columns of a partition or a typed table have none.
     pub ty: Option<TypeName>,
+    pub storage: Option<String>,
     pub compression: Option<String>,
     /// The OPTIONS of a foreign table's column.
     pub options: Option<Unsupported>,
@@ -88,6 +89,7 @@ pub struct ConstraintAttributes {
     pub deferred: Option<bool>,
     pub not_valid: bool,
     pub no_inherit: bool,
+    pub enforced: Option<bool>,
 }
 
 impl ConstraintAttributes {
@@ -99,14 +101,23 @@ impl ConstraintAttributes {
     pub fn is_deferrable(self) -> bool {
         self.deferrable.unwrap_or(self.is_deferred())
     }
+
+    pub fn is_enforced(self) -> bool {
+        self.enforced != Some(false)
+    }
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum ConstraintKind {
     Null,
     NotNull,
+    /// NOT NULL as a constraint of the table.
+    NotNullColumn(String),
     Default(Expr),
-    Generated(Expr),
+    Generated {
+        value: Expr,
+        is_virtual: bool,
+    },
     Identity(Identity),
     Check(Expr),
     /// PRIMARY KEY or UNIQUE.
@@ -114,6 +125,8 @@ pub enum ConstraintKind {
         primary: bool,
         nulls_equal: bool,
         columns: Vec<String>,
+        /// It follows the last column.
+        without_overlaps: bool,
         index: IndexStorage,
     },
     UsingIndex {
@@ -148,6 +161,8 @@ pub struct ForeignKey {
     pub columns: Vec<String>,
     pub parent: Name,
     pub parent_columns: Vec<String>,
+    /// Whether PERIOD stands before the last column, of the child and of the parent.
+    pub period: [bool; 2],
     pub match_full: bool,
     pub on_update: Option<ReferentialAction>,
     pub on_delete: Option<ReferentialAction>,
@@ -319,6 +334,8 @@ pub enum RelationAction {
     },
     AddConstraint(Box<Constraint>),
     AlterConstraint(String, ConstraintAttributes),
+    /// ALTER CONSTRAINT with INHERIT, or with false NO INHERIT.
+    InheritConstraint(String, bool),
     ValidateConstraint(String),
     DropConstraint {
         if_exists: bool,
@@ -336,7 +353,8 @@ pub enum RelationAction {
     /// CLUSTER ON, or SET WITHOUT CLUSTER.
     Cluster(Option<String>),
     WithoutOids,
-    AccessMethod(String),
+    /// `None` is DEFAULT.
+    AccessMethod(Option<String>),
     Tablespace(String),
     /// INHERIT, or with false NO INHERIT.
     Inherit(bool, Name),
@@ -362,10 +380,19 @@ pub enum ColumnAction {
     Type(Box<NewType>),
     Default(Option<Expr>),
     NotNull(bool),
-    DropExpression { if_exists: bool },
+    Expression(Expr),
+    DropExpression {
+        if_exists: bool,
+    },
     AddIdentity(Identity),
-    SetIdentity { always: Option<bool>, options: Vec<SequenceOption> },
-    DropIdentity { if_exists: bool },
+    SetIdentity {
+        always: Option<bool>,
+        options: Vec<SequenceOption>,
+    },
+    DropIdentity {
+        if_exists: bool,
+    },
+    /// DEFAULT is -1.
     Statistics(i32),
     Storage(String),
     Compression(String),

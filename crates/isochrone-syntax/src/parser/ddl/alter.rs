@@ -104,7 +104,9 @@ impl Parser<'_> {
                 self.word_after("replica identity using index")?,
             )),
             "cluster" => Action::Cluster(Some(self.word_after("cluster on")?)),
-            "set" if self.eat("set access method") => Action::AccessMethod(self.word()?),
+            "set" if self.eat("set access method") => {
+                Action::AccessMethod((!self.eat("default")).then(|| self.word()).transpose()?)
+            }
             "set" => Action::Tablespace(self.word_after("set tablespace")?),
             "inherit" | "no" => Action::Inherit(!self.eat("no"), self.qualified_after("inherit")?),
             _ => Action::OfType(Some(self.qualified_after("of")?)),
@@ -138,7 +140,13 @@ impl Parser<'_> {
         self.advance();
         if self.eat_any(&["constraint", "column"]) == Some("constraint") {
             let (name, mut attributes) = (self.word()?, ConstraintAttributes::default());
+            if self.eat("inherit") {
+                return Ok(Action::InheritConstraint(name, true));
+            }
             self.constraint_attributes(&mut attributes, true)?;
+            if attributes == (ConstraintAttributes { no_inherit: true, ..Default::default() }) {
+                return Ok(Action::InheritConstraint(name, false));
+            }
             return Ok(Action::AlterConstraint(name, attributes));
         }
         if self.peek().kind != Kind::Number {
@@ -147,7 +155,9 @@ impl Parser<'_> {
         let (start, column) = (self.index(), self.integer::<i32>()?);
         self.expect("set statistics")?;
         match u16::try_from(column) {
-            Ok(column @ 1..=32_767) => Ok(Action::KeyStatistics { column, target: self.integer()? }),
+            Ok(column @ 1..=32_767) => {
+                Ok(Action::KeyStatistics { column, target: self.target_or_default()? })
+            }
             _ => {
                 self.refuse(start, Error::invalid_parameter("column number must be in range from 1 to 32767"))
             }
@@ -162,6 +172,7 @@ impl Parser<'_> {
             "drop default",
             "set not null",
             "drop not null",
+            "set expression as",
             "drop expression",
             "drop identity",
             "add",
@@ -179,12 +190,13 @@ impl Parser<'_> {
             "drop default" => ColumnAction::Default(None),
             "set not null" => ColumnAction::NotNull(true),
             "drop not null" => ColumnAction::NotNull(false),
+            "set expression as" => ColumnAction::Expression(self.bracketed(Self::expr)?),
             "drop expression" => ColumnAction::DropExpression { if_exists: self.eat("if exists") },
             "drop identity" => ColumnAction::DropIdentity { if_exists: self.eat("if exists") },
             "add" => ColumnAction::AddIdentity(self.identity()?),
-            "set statistics" => ColumnAction::Statistics(self.integer()?),
-            "set storage" => ColumnAction::Storage(self.word()?),
-            "set compression" => ColumnAction::Compression(self.compression()?),
+            "set statistics" => ColumnAction::Statistics(self.target_or_default()?),
+            "set storage" => ColumnAction::Storage(self.word_or_default()?),
+            "set compression" => ColumnAction::Compression(self.word_or_default()?),
             _ if let Some(change) = self.parameter_change()? => ColumnAction::Parameters(change),
             _ if let Some(options) = self.foreign_options()? => ColumnAction::Unsupported(options),
             _ => self.identity_change()?,

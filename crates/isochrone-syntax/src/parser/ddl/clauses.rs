@@ -27,6 +27,15 @@ impl Parser<'_> {
         if self.is_string() { self.string() } else { self.unreserved_word().map(|word| word.value) }
     }
 
+    pub(super) fn word_or_default(&mut self) -> Result<String> {
+        if self.eat("default") { Ok("default".to_owned()) } else { self.word() }
+    }
+
+    /// What follows SET STATISTICS. DEFAULT is -1.
+    pub(super) fn target_or_default(&mut self) -> Result<i32> {
+        if self.eat("default") { Ok(-1) } else { self.integer() }
+    }
+
     /// A name that may have a schema.
     pub(super) fn qualified(&mut self) -> Result<Name> {
         self.object_name().map(|name| name.parts)

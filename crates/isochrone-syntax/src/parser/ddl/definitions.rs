@@ -125,7 +125,8 @@ impl Parser<'_> {
     }
 
     fn create_statistics(&mut self, if_not_exists: bool) -> Result<Ddl> {
-        let (name, kinds) = (self.qualified()?, self.optional_words()?);
+        let has_name = if_not_exists || !matches!(self.key(), "(" | "on");
+        let (name, kinds) = (has_name.then(|| self.qualified()).transpose()?, self.optional_words()?);
         self.expect("on")?;
         let keys = self.short_list(Self::statistics_key)?;
         self.expect("from")?;
@@ -148,7 +149,7 @@ impl Parser<'_> {
 
     pub(super) fn statistics_target(&mut self, name: Name, if_exists: bool) -> Result<Ddl> {
         self.expect("set statistics")?;
-        Ok(Ddl::StatisticsTarget { name, if_exists, target: self.integer()? })
+        Ok(Ddl::StatisticsTarget { name, if_exists, target: self.target_or_default()? })
     }
 
     /// `(*)`, `(a, b)` or `(a ORDER BY b)`: all parameters, and how many stand before ORDER BY.

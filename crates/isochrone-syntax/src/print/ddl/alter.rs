@@ -49,6 +49,9 @@ impl Display for RelationAction {
             Self::AlterConstraint(name, attributes) => {
                 write!(f, "ALTER CONSTRAINT {}{attributes}", ident(name))
             }
+            Self::InheritConstraint(name, on) => {
+                write!(f, "ALTER CONSTRAINT {} {}INHERIT", ident(name), when(!on, "NO "))
+            }
             Self::ValidateConstraint(name) => write!(f, "VALIDATE CONSTRAINT {}", ident(name)),
             Self::DropPrimaryKey => f.write_str("DROP PRIMARY KEY"),
             Self::Triggers(firing, which) => write!(f, "{} TRIGGER {which}", spelling(&FIRINGS, *firing)),
@@ -63,7 +66,8 @@ impl Display for RelationAction {
             Self::Cluster(Some(index)) => write!(f, "CLUSTER ON {}", ident(index)),
             Self::Cluster(None) => f.write_str("SET WITHOUT CLUSTER"),
             Self::WithoutOids => f.write_str("SET WITHOUT OIDS"),
-            Self::AccessMethod(name) => write!(f, "SET ACCESS METHOD {}", ident(name)),
+            Self::AccessMethod(Some(name)) => write!(f, "SET ACCESS METHOD {}", ident(name)),
+            Self::AccessMethod(None) => f.write_str("SET ACCESS METHOD DEFAULT"),
             Self::Tablespace(name) => write!(f, "SET TABLESPACE {}", ident(name)),
             Self::Inherit(on, parent) => write!(f, "{}INHERIT {}", when(!on, "NO "), path(parent)),
             Self::OfType(Some(ty)) => write!(f, "OF {}", path(ty)),
@@ -87,6 +91,7 @@ impl Display for ColumnAction {
             Self::Default(Some(value)) => write!(f, "SET DEFAULT {value}"),
             Self::Default(None) => f.write_str("DROP DEFAULT"),
             Self::NotNull(on) => f.write_str(if *on { "SET NOT NULL" } else { "DROP NOT NULL" }),
+            Self::Expression(value) => write!(f, "SET EXPRESSION AS ({value})"),
             Self::DropExpression { if_exists } => {
                 write!(f, "DROP EXPRESSION{}", when(*if_exists, " IF EXISTS"))
             }

@@ -77,7 +77,8 @@ impl Display for CreateCast {
 
 impl Display for CreateStatistics {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        write!(f, "CREATE STATISTICS {}{}", when(self.if_not_exists, "IF NOT EXISTS "), path(&self.name))?;
+        write!(f, "CREATE STATISTICS{}", when(self.if_not_exists, " IF NOT EXISTS"))?;
+        clause(" ", self.name.iter().map(path)).fmt(f)?;
         let keys = commas(self.keys.iter().map(|key| format!("({key})")));
         write!(f, "{} ON {keys} FROM {}", columns(&self.kinds), path(&self.table))
     }

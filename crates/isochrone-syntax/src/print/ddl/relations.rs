@@ -60,7 +60,13 @@ impl Display for TableElement {
 
 impl Display for ColumnDefinition {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        write!(f, "{}{}", quote_ident(&self.name), clause(" ", &self.ty))?;
+        write!(
+            f,
+            "{}{}{}",
+            quote_ident(&self.name),
+            clause(" ", &self.ty),
+            named(" STORAGE ", &self.storage)
+        )?;
         write!(f, "{}{}", named(" COMPRESSION ", &self.compression), clause(" ", &self.options))?;
         write!(f, "{}{}", clause(" COLLATE ", &self.collation), spaced(&self.constraints))
     }
@@ -78,6 +84,7 @@ impl Display for ConstraintAttributes {
         f.write_str(when(self.no_inherit, " NO INHERIT"))?;
         f.write_str(either(self.deferrable, " DEFERRABLE", " NOT DEFERRABLE"))?;
         f.write_str(either(self.deferred, " INITIALLY DEFERRED", " INITIALLY IMMEDIATE"))?;
+        f.write_str(either(self.enforced, " ENFORCED", " NOT ENFORCED"))?;
         f.write_str(when(self.not_valid, " NOT VALID"))
     }
 }
@@ -88,13 +95,18 @@ impl Display for ConstraintKind {
         match self {
             Self::Null => f.write_str("NULL"),
             Self::NotNull => f.write_str("NOT NULL"),
+            Self::NotNullColumn(name) => write!(f, "NOT NULL {}", quote_ident(name)),
             Self::Default(value) => write!(f, "DEFAULT {}", Restricted(value)),
-            Self::Generated(value) => write!(f, "GENERATED ALWAYS AS ({value}) STORED"),
+            Self::Generated { value, is_virtual } => {
+                write!(f, "GENERATED ALWAYS AS ({value}) {}", if *is_virtual { "VIRTUAL" } else { "STORED" })
+            }
             Self::Identity(identity) => identity.fmt(f),
             Self::Check(condition) => write!(f, "CHECK ({condition})"),
-            Self::Key { primary, nulls_equal, columns: names, index } => {
+            Self::Key { primary, nulls_equal, columns: names, without_overlaps, index } => {
                 let nulls = when(*nulls_equal, " NULLS NOT DISTINCT");
-                write!(f, "{}{nulls}{}{index}", key(*primary), columns(names))
+                let names =
+                    enclosed(" (", idents(names), if *without_overlaps { " WITHOUT OVERLAPS)" } else { ")" });
+                write!(f, "{}{nulls}{names}{index}", key(*primary))
             }
             Self::UsingIndex { primary, index } => {
                 write!(f, "{} USING INDEX {}", key(*primary), quote_ident(index))
@@ -126,8 +138,15 @@ impl Display for IndexStorage {
 impl Display for ForeignKey {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         let action = |action| spelling(&REFERENTIAL_ACTIONS, action);
-        enclosed("FOREIGN KEY (", idents(&self.columns), ") ").fmt(f)?;
-        write!(f, "REFERENCES {}{}", path(&self.parent), columns(&self.parent_columns))?;
+        let listed = |names: &[String], has_period: bool| {
+            let name = |(n, name): (usize, &String)| {
+                format!("{}{}", when(has_period && n + 1 == names.len(), "PERIOD "), quote_ident(name))
+            };
+            Vec::from_iter(names.iter().enumerate().map(name))
+        };
+        enclosed("FOREIGN KEY (", &listed(&self.columns, self.period[0]), ") ").fmt(f)?;
+        write!(f, "REFERENCES {}", path(&self.parent))?;
+        enclosed(" (", &listed(&self.parent_columns, self.period[1]), ")").fmt(f)?;
         f.write_str(when(self.match_full, " MATCH FULL"))?;
         clause(" ON UPDATE ", self.on_update.map(action)).fmt(f)?;
         write!(f, "{}{}", clause(" ON DELETE ", self.on_delete.map(action)), columns(&self.delete_sets))
