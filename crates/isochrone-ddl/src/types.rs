@@ -10,7 +10,7 @@ pub(crate) mod users;
 
 use std::sync::Arc;
 
-use isochrone_base::version::{CATALOG, SCHEMA_FEATURES};
+use isochrone_base::version::{CATALOG, POSTGRES_18, SCHEMA_FEATURES};
 use isochrone_catalog::bound::Address;
 use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDescriptor};
 use isochrone_catalog::names::no_schema;
@@ -256,14 +256,18 @@ pub(crate) async fn create_domain(ctx: &mut DdlContext<'_>, create: &CreateDomai
             DomainChange::AddConstraint(Box::new(constraint.clone()))
         }
         ConstraintKind::Null => DomainChange::NotNull(false),
-        ConstraintKind::NotNull => DomainChange::NotNull(true),
+        ConstraintKind::NotNull => {
+            DomainChange::AddNotNull(constraint.name.clone().filter(|_| ctx.follows_postgres_18()))
+        }
         ConstraintKind::Default(value) => DomainChange::Default(Some(value.clone())),
         _ => DomainChange::AddConstraint(Box::new(constraint.clone())),
     }));
     if clauses.iter().filter(|c| matches!(c, DomainChange::Default(_))).count() > 1 {
         return Err(Error::syntax("multiple default expressions"));
     }
-    if [true, false].iter().all(|set| clauses.contains(&DomainChange::NotNull(*set))) {
+    if clauses.contains(&DomainChange::NotNull(false))
+        && clauses.iter().any(|c| matches!(c, DomainChange::AddNotNull(_)))
+    {
         return Err(Error::syntax("conflicting NULL/NOT NULL constraints"));
     }
 
@@ -299,12 +303,22 @@ async fn change_domain(
     change: &DomainChange,
 ) -> Result<(), Error> {
     let mut parts = TableDescriptor::clone(&domain.parts);
-    let unused = |name: &String| match constraint_at(domain, name) {
-        Ok(_) => Err(Error::new(
+    let is_not_null = |name: &str| domain.parts.not_null_at(name).is_some();
+    let unused = |name: &String| match constraint_at(domain, name).is_ok() || is_not_null(name) {
+        true => Err(Error::new(
             SqlState::DUPLICATE_OBJECT,
             format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name),
         )),
-        Err(_) => Ok(name.clone()),
+        false => Ok(name.clone()),
+    };
+    let default_name = |suffix| {
+        let made = made_name(&domain.name, "", suffix);
+        let mut candidates =
+            [made.clone()].into_iter().chain((1..).map(|n| isochrone_syntax::name::numbered(&made, n)));
+        candidates.find(|name| unused(name).is_ok())
+    };
+    let drop_not_null = |value: &mut ColumnDescriptor| {
+        (value.not_null, value.not_null_constraint) = Default::default();
     };
     match change {
         DomainChange::Default(value) => {
@@ -316,10 +330,18 @@ async fn change_domain(
             crate::tables::expressions::define_columns(ctx, &mut parts, 0..1)?;
             check_expressions(ctx, &parts)?;
         }
-        DomainChange::NotNull(set) => {
-            if !std::mem::replace(&mut parts.columns[0].not_null, *set) && *set {
-                users::verify(ctx, domain.ty, None).await?;
-            }
+        DomainChange::NotNull(false) => drop_not_null(&mut parts.columns[0]),
+        DomainChange::NotNull(true) | DomainChange::AddNotNull(_) if parts.columns[0].not_null => {}
+        DomainChange::NotNull(true) | DomainChange::AddNotNull(_) => {
+            users::verify(ctx, domain.ty, None).await?;
+            let value = &mut parts.columns[0];
+            value.not_null = true;
+            value.not_null_constraint.name = match change {
+                DomainChange::AddNotNull(Some(name)) if ctx.store().has_version(POSTGRES_18) => {
+                    Some(unused(name)?)
+                }
+                _ => default_name("not_null").filter(|_| ctx.follows_postgres_18()),
+            };
         }
         DomainChange::AddConstraint(constraint) => {
             let Constraint { name, kind: ConstraintKind::Check(condition), attributes } = &**constraint
@@ -331,12 +353,7 @@ async fn change_domain(
                 return Err(Error::unsupported("NOT ENFORCED for the constraint of a domain"));
             }
             let (condition, not_valid) = (ctx.source(condition.span), attributes.not_valid);
-            let made = made_name(&domain.name, "", "check");
-            let mut candidates =
-                [made.clone()].into_iter().chain((1..).map(|n| isochrone_syntax::name::numbered(&made, n)));
-            let name = unused(
-                &name.clone().or_else(|| candidates.find(|name| unused(name).is_ok())).unwrap_or_default(),
-            )?;
+            let name = unused(&name.clone().or_else(|| default_name("check")).unwrap_or_default())?;
             let expr = ctx.define(Site::Row(&domain.parts, Type::Bool), condition)?;
             let formula = ctx.formula(&domain.parts, &expr, Yields::Condition)?;
             if !formula.draws.is_empty() {
@@ -352,6 +369,12 @@ async fn change_domain(
                 users::verify(ctx, domain.ty, Some(&formula)).await?;
             }
             parts.checks.push(CheckDescriptor { name, expr, not_valid, ..Default::default() });
+        }
+        DomainChange::DropConstraint { name, .. } if is_not_null(name) => {
+            drop_not_null(&mut parts.columns[0])
+        }
+        DomainChange::RenameConstraint(old, new) if is_not_null(old) => {
+            parts.columns[0].not_null_constraint.name = Some(unused(new)?)
         }
         DomainChange::DropConstraint { name, if_exists } => match constraint_at(domain, name) {
             Ok(at) => drop(parts.checks.remove(at)),
@@ -378,8 +401,12 @@ pub(crate) fn comment_on_constraint(
     text: Option<String>,
 ) -> Result<(), Error> {
     let mut domain = descriptor(ctx, named(ctx, of, true)?)?;
-    let at = constraint_at(&domain, name)?;
-    Arc::make_mut(&mut domain.parts).checks[at].comment = text;
+    if domain.parts.not_null_at(name).is_some() {
+        Arc::make_mut(&mut domain.parts).columns[0].not_null_constraint.comment = text;
+    } else {
+        let at = constraint_at(&domain, name)?;
+        Arc::make_mut(&mut domain.parts).checks[at].comment = text;
+    }
     put(ctx, domain)
 }
 

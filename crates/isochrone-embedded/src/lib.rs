@@ -321,6 +321,9 @@ async fn bind(session: &mut Session, sql: &str, params: &[Datum]) -> Result<Port
             SqlState::FEATURE_NOT_SUPPORTED,
             "BEGIN, COMMIT and ROLLBACK cannot be executed here: use Database::transaction or Database::begin",
         )),
+        Some(Utility::Transaction(TransactionControl::Prepare(_))) => {
+            Err(Error::unsupported("PREPARE TRANSACTION"))
+        }
         Some(Utility::Listen(_)) => Err(Error::unsupported("LISTEN in the embedded library")),
         Some(Utility::Copy(_)) => Err(Error::unsupported("COPY in the embedded library")),
         _ => session.bind(&prepared, params),

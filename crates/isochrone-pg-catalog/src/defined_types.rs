@@ -7,7 +7,7 @@ use isochrone_catalog::types::TypeDescriptor;
 use isochrone_plan::scalar::deparse;
 use isochrone_types::Type;
 
-use crate::constraints::constraints;
+use crate::constraints::{Kind, shown_constraints};
 use crate::depend::{dependency, made_type, of_definition};
 use crate::relations::{class, table_attribute};
 use crate::types::{collation, function, type_rows};
@@ -75,10 +75,17 @@ pub(crate) fn pg_attribute(s: &Source) -> Rows {
 pub(crate) fn pg_constraint(s: &Source) -> Rows {
     let mut out = Vec::new();
     for t in all(s) {
-        for ((c, check), n) in constraints(&t.parts).zip(&t.parts.checks).zip(0..) {
-            out.push(row!(s; oid: c.oid, conname: &check.name, connamespace: t.schema, contype: "c", contypid: t.ty.oid(),
-                convalidated: !check.not_valid, conislocal: true, conbin: node("CHECK", t.parts.oid, n),
-                confupdtype: " ", confdeltype: " ", confmatchtype: " "));
+        for c in shown_constraints(s, &t.parts) {
+            let mut row = row!(s; oid: c.oid, conname: &*c.name, connamespace: t.schema, contype: c.type_names().0,
+                contypid: t.ty.oid(), convalidated: !c.not_valid(), conislocal: true,
+                confupdtype: " ", confdeltype: " ", confmatchtype: " ");
+            if let Kind::Check(n, _) = c.kind {
+                set!(s, row; conbin: node("CHECK", t.parts.oid, n));
+            }
+            if s.is_postgres_18() {
+                set!(s, row; conenforced: true);
+            }
+            out.push(row);
         }
     }
     Ok(out)
@@ -120,9 +127,11 @@ pub(crate) fn pg_depend(s: &Source) -> Rows {
                 add(if t.ty.is_row() { (PG_CLASS, parts.oid, c.id) } else { this }, on, "n");
             }
         }
-        for (c, check) in constraints(parts).zip(&parts.checks) {
+        for c in shown_constraints(s, parts) {
             add((PG_CONSTRAINT, c.oid, 0), this, "a");
-            named(&check.expr).for_each(|on| add((PG_CONSTRAINT, c.oid, 0), on, "n"));
+            if let Kind::Check(_, check) = c.kind {
+                named(&check.expr).for_each(|on| add((PG_CONSTRAINT, c.oid, 0), on, "n"));
+            }
         }
     }
     Ok(out)

@@ -201,6 +201,7 @@ fn constraint_definition(
             shown(view, table, &check.expr, Type::Bool, pretty),
             when(check.no_inherit, " NO INHERIT")
         ),
+        Kind::NotNull(_) if table.is_part_of_type() => return Some("NOT NULL".to_owned()),
         Kind::NotNull(column) => {
             format!(
                 "{}{}",

@@ -34,11 +34,19 @@ impl ColumnDescriptor {
 }
 
 impl TableDescriptor {
-    /// The names of its NOT NULL constraints, each with the position of its column.
+    /// Does it hold the attributes of a composite type, or the value of a domain?
+    pub fn is_part_of_type(&self) -> bool {
+        self.schema.is_empty()
+    }
+
+    /// The names of its NOT NULL constraints, each with the position of its column. That of a domain has a name
+    /// only if one is stored.
     pub fn not_null_names(&self) -> Vec<(usize, String)> {
-        // The parts of a type have no schema.
-        if self.view.is_some() || self.topic.is_some() || self.schema.is_empty() {
+        if self.view.is_some() || self.topic.is_some() {
             return Vec::new();
+        } else if self.is_part_of_type() {
+            let name = self.columns.first().and_then(|value| value.not_null_constraint.name.clone());
+            return Vec::from_iter(name.map(|name| (0, name)));
         }
         let stored = self.columns.iter().filter_map(|column| column.not_null_constraint.name.as_ref());
         let mut taken = BTreeSet::from_iter(self.constraint_names().chain(stored).cloned());

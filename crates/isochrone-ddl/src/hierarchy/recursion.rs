@@ -133,9 +133,7 @@ fn steps_on_not_null(
 ) -> Result<Option<Vec<Step>>, Error> {
     let drop = Box::new(ColumnAction::NotNull(false));
     let at = match action {
-        RelationAction::DropConstraint { name, if_exists, .. } => {
-            dropped_not_null(ctx, table, name, *if_exists)
-        }
+        RelationAction::DropConstraint { name, .. } => dropped_not_null(ctx, table, name),
         RelationAction::AlterColumn(name, change) if *change == drop && ctx.follows_postgres_18() => {
             table.position_of(name)
         }

@@ -186,15 +186,10 @@ pub(super) async fn set_inherited(
 
 /// The position of the column whose NOT NULL constraint DROP CONSTRAINT names.
 ///
-/// Scripts give checks names like the default ones, and drop them IF EXISTS. PostgreSQL 15 then finds nothing.
-pub(crate) fn dropped_not_null(
-    ctx: &DdlContext<'_>,
-    table: &TableDescriptor,
-    name: &str,
-    if_exists: bool,
-) -> Option<usize> {
+/// Scripts give checks names like the default ones, and may drop them twice. PostgreSQL 15 then finds nothing.
+pub(crate) fn dropped_not_null(ctx: &DdlContext<'_>, table: &TableDescriptor, name: &str) -> Option<usize> {
     let is_stored = |at: &usize| table.columns[*at].not_null_constraint.name.is_some();
-    table.not_null_at(name).filter(|at| !if_exists || is_stored(at) || ctx.follows_postgres_18())
+    table.not_null_at(name).filter(|at| is_stored(at) || ctx.follows_postgres_18())
 }
 
 /// 42809 for a constraint that is not of this kind, 42704 if there is none.
@@ -222,7 +217,7 @@ pub(super) async fn remove(
     if_exists: bool,
     cascade: bool,
 ) -> Result<(), Error> {
-    if let Some(at) = dropped_not_null(ctx, table, name, if_exists) {
+    if let Some(at) = dropped_not_null(ctx, table, name) {
         return column::alter(ctx, table, &table.columns[at].name, &ColumnAction::NotNull(false)).await;
     } else if !table.constraint_names().any(|n| n == name) {
         return ctx.skip_if(if_exists, no_constraint(table, name));

@@ -32,8 +32,12 @@ pub(crate) struct Like {
 
 impl Like {
     pub fn new(ctx: &DdlContext<'_>, name: &Name, options: &[(LikeOption, bool)]) -> Result<Like, Error> {
-        if ctx.names().composite_named(name).is_some() {
-            return Err(Error::unsupported("LIKE with a composite type"));
+        let names = ctx.names();
+        if let Some(ty) = names.composite_named(name).and_then(|oid| names.composite_at(oid))
+            && let Some(source) = names.parts_of(ty)
+        {
+            names.require_type(ty)?;
+            return Ok(Like { source: source.clone(), options: options.to_vec() });
         }
         let table = ctx.named(name)?;
         ctx.names().require(table.oid, Kind::Table, "r")?;

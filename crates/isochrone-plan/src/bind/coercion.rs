@@ -164,7 +164,10 @@ impl Binder<'_> {
             _ if super::lookup::follows_path(ty) => self.named_value(s, ty)?,
             _ => text::parse_text(&ty, s, self.settings)?,
         };
-        if isochrone_types::upgrade::is_recent_value(&value) {
+        let is_number = ty.element().unwrap_or(ty).category() == isochrone_types::Category::Numeric;
+        let has_recent_digits =
+            is_number && !super::lookup::follows_path(ty) && s.contains(['x', 'X', 'o', 'O', 'b', 'B', '_']);
+        if has_recent_digits || isochrone_types::upgrade::is_recent_value(&value) {
             self.require_postgres_18("this constant")?;
         }
         self.note_literal(s, &value, ty);

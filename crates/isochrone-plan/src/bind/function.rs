@@ -9,7 +9,7 @@ use super::Binder;
 use super::collation::{Need, keyed_result, unkeyed};
 use super::derivation::{Derived, common};
 use super::overloads::{Argument, no_match};
-use super::parameters::by_position;
+use super::parameters::{by_position, has_recent_names};
 use super::routine::Resolved;
 use super::{json, sets, sql_json};
 use crate::expr::{Expr, Function, Kind};
@@ -87,6 +87,9 @@ impl Binder<'_> {
         match (name, range) {
             (Some(name), _) if call.variadic => self.spread_call(&name, arguments),
             (Some(name), _) => {
+                if arguments.iter().any(|a| a.name.is_some()) && has_recent_names(&name) {
+                    self.require_postgres_18(&format!("a named argument of {name}"))?;
+                }
                 let mut args = by_position(&name, arguments)?;
                 self.collate_arguments(&name, &mut args)?;
                 Ok(Callee::BuiltIn(name, args))

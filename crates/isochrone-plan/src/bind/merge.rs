@@ -198,7 +198,7 @@ impl Binder<'_> {
                 through.substitute(condition);
                 if let Some(BoundMergeAction::Update { set, checks }) = action {
                     through.substitute(set.iter_mut().map(|(_, e)| e));
-                    checks.extend(through.checks(&cols)?);
+                    checks.extend(self.view_checks(&through, &cols));
                 }
             }
             through.substitute(returning.iter_mut().flat_map(|r| r.exprs_mut()).chain([&mut on]));

@@ -355,9 +355,16 @@ impl Binder<'_> {
         }
     }
 
-    /// The field of this name in a row of this type.
+    /// Is this the row type of a system table, in a definition? The session decides which fields it has (ADR 113).
+    pub(super) fn defines_with_system_row(&self, row: Type) -> bool {
+        self.is_defining()
+            && self.catalog.names().is_some_and(|names| names.registry().row_parts(row).is_some())
+    }
+
+    /// The field of this name in a row of this type. That of a system table is known only by its name.
     pub(super) fn field_origin(&self, row: Type, name: &str) -> Option<ColumnOrigin> {
-        let parts = self.catalog.names().filter(|_| self.is_defining())?.parts_of(row)?;
+        let is_noted = self.is_defining() && !self.defines_with_system_row(row);
+        let parts = self.catalog.names().filter(|_| is_noted)?.parts_of(row)?;
         Some(ColumnOrigin::of(parts, parts.columns[parts.position_of(name)?].id))
     }
 

@@ -53,6 +53,11 @@ fn listed(function: &str) -> &'static str {
     }
 }
 
+/// Whether earlier releases knew no names for the function's parameters.
+pub(super) fn has_recent_names(function: &str) -> bool {
+    function.starts_with("regexp_") || function.ends_with("_strip_nulls")
+}
+
 /// The default of the parameter at this position.
 pub(super) fn default(function: &str, at: usize) -> Option<&'static str> {
     Some(listed(function).split(' ').nth(at)?.split_once('=')?.1)
@@ -61,12 +66,14 @@ pub(super) fn default(function: &str, at: usize) -> Option<&'static str> {
 /// The position of each argument's parameter; `None` if a name is unknown or its parameter has a value already.
 pub(super) fn positions(function: &str, arguments: &[Argument]) -> Option<Vec<usize>> {
     let unnamed = arguments.iter().take_while(|a| a.name.is_none()).count();
+    let has_start = arguments.len() > 4 || arguments.iter().any(|a| a.name.as_deref() == Some("start"));
+    let listed = match function {
+        "regexp_replace" if has_start => "string pattern replacement start N flags",
+        _ => listed(function),
+    };
     let position = |(n, argument): (usize, &Argument)| {
         let Some(name) = argument.name.as_deref() else { return Some(n) };
-        listed(function)
-            .split(' ')
-            .position(|p| p.split('=').next() == Some(name))
-            .filter(|at| *at >= unnamed)
+        listed.split(' ').position(|p| p.split('=').next() == Some(name)).filter(|at| *at >= unnamed)
     };
     arguments.iter().enumerate().map(position).collect()
 }

@@ -180,13 +180,16 @@ impl Binder<'_> {
         commands: &str,
         written: bool,
     ) -> Result<(CheckKind, Expr), Error> {
-        let holds = Expr::new(
-            Kind::Is(Box::new(Expr::and(self.policies(subject, commands, written)?)), Some(true)),
-            Type::Bool,
-        );
+        let condition = Expr::and(self.policies(subject, commands, written)?);
+        Ok((CheckKind::Policy, self.row_check(condition)))
+    }
+
+    /// The check that a condition is true of a row.
+    pub(super) fn row_check(&mut self, condition: Expr) -> Expr {
+        let holds = Expr::new(Kind::Is(Box::new(condition), Some(true)), Type::Bool);
         // Subqueries of checks run only as branches, and only where rows are written one by one.
         self.calls.need_session |= holds.has_subquery();
-        Ok((CheckKind::Policy, Expr::new(Kind::Case(vec![(Expr::bool(true), holds)], None), Type::Bool)))
+        Expr::new(Kind::Case(vec![(Expr::bool(true), holds)], None), Type::Bool)
     }
 
     /// The rows of a relation in FROM that its reader may see.

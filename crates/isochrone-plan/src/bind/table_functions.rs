@@ -215,7 +215,18 @@ impl Binder<'_> {
         }
     }
 
+    /// A definition keeps the fields of a function's row by position.
+    fn check_row_in_from(&self, row: Type) -> Result<(), Error> {
+        if self.defines_with_system_row(row) {
+            return Err(Error::unsupported(
+                "in a stored definition, a function in FROM that returns rows of a system table",
+            ));
+        }
+        Ok(())
+    }
+
     fn add_fields(&self, all: &mut Functions, row: &Expr, fields: &Fields) -> Result<(), Error> {
+        self.check_row_in_from(row.ty)?;
         all.has_row_type |= matches!(row.ty, Type::Composite(_));
         self.add_collations(all, row.ty);
         for (at, (name, ty)) in fields.iter().enumerate() {
@@ -357,6 +368,7 @@ impl Binder<'_> {
             SetCall { function: None, args }
         });
         if is_set || call.gives_rows() {
+            self.check_row_in_from(call.result)?;
             let origins = fields
                 .iter()
                 .zip(all.columns.len()..)

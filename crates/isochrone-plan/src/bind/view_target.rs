@@ -2,8 +2,6 @@
 //!
 //! The statement is bound against that table, under the view's names. The view's conditions narrow the rows that it
 //! finds, and WITH CHECK OPTION those that it may write (44000). Any other view is 55000.
-//!
-//! Missing (0A000): a subquery in a condition that WITH CHECK OPTION checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -222,7 +220,8 @@ impl Through {
         self.layers.iter().map(|l| (l.view.clone(), ids(l))).collect()
     }
 
-    pub fn checks(&self, cols: &[ColId]) -> Result<Vec<(CheckKind, Expr)>, Error> {
+    /// The conditions that WITH CHECK OPTION puts on a new row, those of the lowest view first.
+    fn checks(&self, cols: &[ColId]) -> Vec<(CheckKind, Expr)> {
         let (mut checks, mut cascaded) = (Vec::new(), false);
         for (n, layer) in self.layers.iter().enumerate() {
             let option = layer.view.plain_view().and_then(|v| v.option("check_option"));
@@ -230,16 +229,13 @@ impl Through {
             if cascaded || option.is_some() {
                 let own =
                     &self.conditions[self.layers.get(n + 1).map_or(0, |l| l.conditions)..layer.conditions];
-                if own.iter().any(Expr::has_subquery) {
-                    return Err(Error::unsupported(
-                        "WITH CHECK OPTION of a condition with a subquery or a routine",
-                    ));
-                }
-                let holds = Kind::Is(Box::new(self.over(Expr::and(own.to_vec()), cols)), Some(true));
-                checks.insert(0, (CheckKind::View(layer.view.name.clone()), Expr::new(holds, Type::Bool)));
+                checks.insert(
+                    0,
+                    (CheckKind::View(layer.view.name.clone()), self.over(Expr::and(own.to_vec()), cols)),
+                );
             }
         }
-        Ok(checks)
+        checks
     }
 }
 
@@ -378,12 +374,16 @@ impl Binder<'_> {
         let bound = bind(self)?;
         let bound = self.expand_virtual_in_change(bound)?;
         let role = self.require_change(&bound);
-        let mut bound = self.through_view(bound)?;
+        let mut bound = self.through_view(bound);
         self.restrict_change(&mut bound, role).map(|()| bound)
     }
 
-    fn through_view(&mut self, mut bound: Bound) -> Result<Bound, Error> {
-        let Some(through) = self.through.take() else { return Ok(bound) };
+    pub(super) fn view_checks(&mut self, through: &Through, cols: &[ColId]) -> Vec<(CheckKind, Expr)> {
+        through.checks(cols).into_iter().map(|(kind, condition)| (kind, self.row_check(condition))).collect()
+    }
+
+    fn through_view(&mut self, mut bound: Bound) -> Bound {
+        let Some(through) = self.through.take() else { return bound };
         let top = &through.layers[0];
         if top.table_cols.first().is_some_and(|first| !self.reads_target(*first)) {
             self.forget_read(top.table.oid, &top.table_cols);
@@ -397,13 +397,13 @@ impl Binder<'_> {
                 {
                     through.substitute(set.iter_mut().map(|(_, e)| e).chain(filter));
                 }
-                i.checks.extend(through.checks(&i.cols)?);
+                i.checks.extend(self.view_checks(&through, &i.cols));
                 &mut i.returning
             }
             Bound::Update(u) => {
                 through.substitute(u.set.iter_mut().map(|(_, e)| e).chain(&mut u.predicates));
                 through.narrow(&mut u.rel, &mut u.predicates, &u.cols);
-                u.checks.extend(through.checks(&u.cols)?);
+                u.checks.extend(self.view_checks(&through, &u.cols));
                 &mut u.returning
             }
             Bound::Delete(d) => {
@@ -413,6 +413,6 @@ impl Binder<'_> {
             }
         };
         through.substitute(returning.iter_mut().flat_map(|r| r.exprs_mut()));
-        Ok(bound)
+        bound
     }
 }

@@ -290,6 +290,13 @@ impl Session {
                 self.txn.close_past();
                 modes.map_or(Ok(()), |modes| self.begin_explicit(modes)).map(|()| tag)
             }
+            TransactionControl::Prepare(_) => {
+                // Clients take this statement for the end of the transaction, even if it fails.
+                self.rollback();
+                self.txn.await_releases().await;
+                self.txn.close_past();
+                Err(Error::unsupported("PREPARE TRANSACTION"))
+            }
             TransactionControl::Savepoint(name) => {
                 self.txn.require_explicit("SAVEPOINT")?;
                 self.txn.savepoint(&self.settings, &self.cursors, name).map(|()| "SAVEPOINT")

@@ -47,6 +47,20 @@ async fn a_view_keeps_the_system_tables_that_it_was_made_with() {
 }
 
 #[tokio::test]
+async fn not_null_of_a_domain_is_listed_under_18() {
+    let db = database();
+    let mut earlier = Client::new(&db).await;
+    earlier.ok("create domain unnamed as int constraint forgotten not null").await;
+    earlier.ok("alter database isochrone set postgres_version = 18").await;
+    let mut later = Client::new(&db).await;
+    later.ok("create domain a as int not null; create domain b as int constraint given not null").await;
+    let listed =
+        "select conname, pg_get_constraintdef(oid) from pg_constraint where contypid > 16383 order by 1";
+    assert_eq!(later.rows(listed).await, ["a_not_null|NOT NULL", "given|NOT NULL"]);
+    assert!(earlier.rows(listed).await.is_empty());
+}
+
+#[tokio::test]
 async fn tables_get_no_new_form_until_the_upgrade_is_finished() {
     let store = TestStore::upgrading(1).remove(0);
     store.raise_version(3);
@@ -72,6 +86,14 @@ async fn tables_get_no_new_form_until_the_upgrade_is_finished() {
     for statement in stored {
         c.ok(statement).await;
     }
+}
+
+#[tokio::test]
+async fn under_15_a_default_name_drops_no_not_null_constraint() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (x int not null); alter table t drop constraint if exists t_x_not_null").await;
+    assert!(c.run("alter table t drop constraint t_x_not_null").await.contains("42704"));
+    assert!(c.run("insert into t values (null)").await.contains("23502"));
 }
 
 #[tokio::test]
@@ -103,6 +125,8 @@ async fn nothing_new_is_stored_until_the_upgrade_is_finished() {
         "create view c as select any_value(id) from t",
         "create view d as select pg_input_is_valid(j, 'int') from t",
         "create view e as select id::bytea from t",
+        "create view h as select '0x1F'::int",
+        "create view i as select regexp_replace(j, 'a', start => 2, replacement => 'b') from t",
         "alter table t alter j set default uuidv7()",
         "create function f() returns int begin atomic update t set id = 1 returning old.id; end",
         "create function g(r pg_class) returns int language sql as 'select 1'",

@@ -64,6 +64,16 @@ async fn changes_return_their_old_and_new_rows() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_check_option_may_read_tables_and_call_routines() {
+    as_recorded("check_option").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn not_null_of_a_domain_has_a_name() {
+    as_recorded("domain_not_null").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn routines_use_the_rows_of_system_tables() {
     as_recorded("system_rows").await;
 }

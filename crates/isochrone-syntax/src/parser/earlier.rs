@@ -39,7 +39,7 @@ impl Parser<'_> {
             ahead = match self.key_at(ahead) {
                 "(" => self.after_brackets(ahead),
                 ")" | "" => return true,
-                key if keywords.contains(&key) => return false,
+                _ if keywords.iter().any(|pattern| self.is_at(ahead, pattern)) => return false,
                 _ => ahead + 1,
             };
         }

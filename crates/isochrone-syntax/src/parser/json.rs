@@ -190,7 +190,7 @@ impl Parser<'_> {
 
     /// Whether JSON_TABLE comes next, and not a user's function of that name.
     pub(super) fn is_json_table(&self) -> bool {
-        self.is("json_table (") && !self.is_called_without(&["columns"]) && self.key_at(2) != "columns"
+        self.is("json_table (") && !self.is_called_without(&["columns ("]) && self.key_at(2) != "columns"
     }
 
     pub(super) fn json_table(&mut self) -> Result<Box<JsonTable>> {

@@ -41,6 +41,9 @@ impl Parser<'_> {
             "begin" | "start" | "commit" | "end" | "rollback" | "abort" | "savepoint" | "release" => {
                 Utility::Transaction(self.transaction_control()?)
             }
+            "prepare" if self.key_at(1) == "transaction" && !matches!(self.key_at(2), "as" | "(") => {
+                Utility::Transaction(self.transaction_control()?)
+            }
             "set" | "reset" | "show" => self.setting_statement()?,
             "execute" => Utility::Execute(self.execute()?),
             "cluster" => return self.cluster(start).map(Some),
@@ -113,7 +116,6 @@ impl Parser<'_> {
     /// Takes a statement whose feature is not built, and gives the feature's name.
     fn unbuilt_utility(&mut self) -> Result<Option<&'static str>> {
         let feature = match (self.key(), self.key_at(1)) {
-            ("prepare", "transaction") if !matches!(self.key_at(2), "as" | "(") => "PREPARE TRANSACTION",
             ("commit", "prepared") => "COMMIT PREPARED",
             ("rollback", "prepared") => "ROLLBACK PREPARED",
             ("load", _) => "LOAD",

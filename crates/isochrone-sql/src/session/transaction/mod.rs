@@ -271,14 +271,15 @@ impl Transaction {
 
     /// Only statements that end the transaction may run in a failed one.
     pub fn check_failed(&self, statement: Option<&Statement>) -> Result<(), Error> {
-        use TransactionControl::{Commit, Rollback, RollbackTo};
+        use TransactionControl::{Commit, Prepare, Rollback, RollbackTo};
         if !self.has_failed() {
             return Ok(());
         }
         match statement.map(Statement::utility) {
-            None | Some(Some(Utility::Transaction(Commit { .. } | Rollback { .. } | RollbackTo(_)))) => {
-                Ok(())
-            }
+            None
+            | Some(Some(Utility::Transaction(
+                Commit { .. } | Prepare(_) | Rollback { .. } | RollbackTo(_),
+            ))) => Ok(()),
             _ => Err(aborted()),
         }
     }

@@ -56,6 +56,8 @@ pub struct CreateDomain {
 pub enum DomainChange {
     Default(Option<Expr>),
     NotNull(bool),
+    /// NOT NULL as a constraint, which may have a name.
+    AddNotNull(Option<String>),
     AddConstraint(Box<Constraint>),
     /// CASCADE is not kept, as nothing depends on such a constraint.
     DropConstraint {

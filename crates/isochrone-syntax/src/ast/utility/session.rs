@@ -15,6 +15,8 @@ pub enum TransactionControl {
     Rollback {
         chain: bool,
     },
+    /// PREPARE TRANSACTION.
+    Prepare(String),
     Savepoint(Ident),
     Release(Ident),
     RollbackTo(Ident),

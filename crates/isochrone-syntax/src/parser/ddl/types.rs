@@ -85,9 +85,9 @@ impl Parser<'_> {
             "drop default" => DomainChange::Default(None),
             "set not null" => DomainChange::NotNull(true),
             "drop not null" => DomainChange::NotNull(false),
-            "add" if self.is_lenient() && self.is_at(2, "not null") => {
-                self.word_after("constraint")?;
-                self.expect("not null").map(|()| DomainChange::NotNull(true))?
+            "add" if self.is_at(if self.key() == "constraint" { 2 } else { 0 }, "not null") => {
+                let name = self.after("constraint", Self::word)?;
+                self.expect("not null").map(|()| DomainChange::AddNotNull(name))?
             }
             "add" => DomainChange::AddConstraint(self.table_constraint()?),
             "drop constraint" => {

@@ -15,6 +15,10 @@ impl Parser<'_> {
                 self.eat_before_name("savepoint");
                 return self.ident().map(TransactionControl::Release);
             }
+            "prepare" => {
+                self.expect("transaction")?;
+                return self.string().map(TransactionControl::Prepare);
+            }
             "start" => self.expect("transaction")?,
             _ => _ = self.eat_any(&["transaction", "work"]),
         }

@@ -91,6 +91,8 @@ impl Display for DomainChange {
             Self::Default(Some(value)) => write!(f, "SET DEFAULT {value}"),
             Self::Default(None) => f.write_str("DROP DEFAULT"),
             Self::NotNull(on) => f.write_str(if *on { "SET NOT NULL" } else { "DROP NOT NULL" }),
+            Self::AddNotNull(Some(name)) => write!(f, "ADD CONSTRAINT {} NOT NULL", quote_ident(name)),
+            Self::AddNotNull(None) => f.write_str("ADD NOT NULL"),
             Self::AddConstraint(constraint) => write!(f, "ADD {constraint}"),
             Self::DropConstraint { if_exists, name } => {
                 write!(f, "DROP CONSTRAINT {}{}", when(*if_exists, "IF EXISTS "), quote_ident(name))

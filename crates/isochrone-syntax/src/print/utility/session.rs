@@ -14,6 +14,7 @@ impl Display for TransactionControl {
             Self::Begin { modes, start: true } => write!(f, "START TRANSACTION{modes}"),
             Self::Commit { chain } => write!(f, "COMMIT{}", when(*chain, " AND CHAIN")),
             Self::Rollback { chain } => write!(f, "ROLLBACK{}", when(*chain, " AND CHAIN")),
+            Self::Prepare(name) => write!(f, "PREPARE TRANSACTION {}", quote_literal(name)),
             Self::Savepoint(name) => write!(f, "SAVEPOINT {name}"),
             Self::Release(name) => write!(f, "RELEASE SAVEPOINT {name}"),
             Self::RollbackTo(name) => write!(f, "ROLLBACK TO SAVEPOINT {name}"),
