@@ -6,6 +6,8 @@ use isochrone_base::memory::Account;
 use isochrone_base::sync::lock;
 use isochrone_base::{Timestamp, version};
 use isochrone_catalog::Names;
+use isochrone_catalog::dialect::Dialect;
+use isochrone_catalog::publication::listed;
 use isochrone_catalog::session_state::SessionShared;
 use isochrone_gateway::database::{Database, settled_now};
 use isochrone_gateway::journal::{Entry, Journal};
@@ -13,7 +15,8 @@ use isochrone_kv::buffer::Head;
 use isochrone_kv::{BoxFuture, KvTxn, TxnOptions};
 use isochrone_log::journal::Checkpoint;
 use isochrone_log::lsn::{Lsn, lsn_datum, lsn_of, lsn_text};
-use isochrone_plan::bind::log_functions::find;
+use isochrone_plan::bind::log_functions::{PUBLICATION_TABLES, TABLES_OF_PUBLICATIONS, find};
+use isochrone_types::containers::array::Array;
 use isochrone_types::containers::record::{self, Fields};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, EvalContext, Packed, Settings, SqlState, Type, upgrade};
@@ -121,15 +124,11 @@ pub fn call<'a>(
                 slot.advance(&**names.db.store(), to).await.map_err(|e| slot.explain(e))?;
                 rows.push(vec![args[0].clone(), lsn_datum(to)])?;
             }
-            "pg_get_publication_tables" => {
-                let publication = names.snapshot.publication(text(&args[0])?)?;
-                for table in names.snapshot.tables() {
-                    if let Some(listing) = publication.listing(&names.snapshot, table) {
-                        let [columns, filter] =
-                            isochrone_catalog::publication::listed(table, publication.oid, listing)?;
-                        rows.push(vec![Datum::Oid(table.oid), columns, filter])?;
-                    }
-                }
+            PUBLICATION_TABLES => {
+                publication_tables(names, &args[..1], |row| rows.push(row[1..].to_vec()))?;
+            }
+            _ if let (true, [Datum::Array(publications)]) = (name == TABLES_OF_PUBLICATIONS.name, args) => {
+                publication_tables(names, &publications.items, |row| rows.push(row.to_vec()))?;
             }
             _ => {
                 // The caller may wait until a consumer has come so far.
@@ -140,6 +139,39 @@ pub fn call<'a>(
         }
         Ok(Datum::array(Type::Record, rows.rows))
     })
+}
+
+/// The rows of `pg_get_publication_tables`: the publication, the table, its columns and its filter.
+fn publication_tables(
+    names: &Names,
+    publications: &[Datum],
+    mut push: impl FnMut([Datum; 4]) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let catalog = &names.snapshot;
+    let publications = publications.iter().map(|name| catalog.publication(text(name)?));
+    let publications = publications.collect::<Result<Vec<_>, _>>()?;
+    for publication in &publications {
+        for table in catalog.tables() {
+            let Some(listing) = publication.listing(catalog, table) else { continue };
+            // A subscriber would copy the rows of such a partition twice.
+            let mut published = publications.iter().filter_map(|other| other.published_as(catalog, table));
+            if published.any(|(named, _)| named.oid != table.oid) {
+                continue;
+            }
+            let [mut columns, filter] = listed(table, publication.oid, listing)?;
+            // From PostgreSQL 18 on, a subscriber takes NULL to include the generated columns.
+            if columns.is_null() && names.dialect >= Dialect::Postgres18 {
+                let ids =
+                    listing.positions(table).into_iter().map(|at| Datum::Int2(table.columns[at].id as i16));
+                let ids = Vec::from_iter(ids);
+                if !ids.is_empty() {
+                    columns = Array::new(Type::Int2, ids).to_vector()?;
+                }
+            }
+            push([Datum::Oid(publication.oid), Datum::Oid(table.oid), columns, filter])?;
+        }
+    }
+    Ok(())
 }
 
 /// `pg_logical_emit_message(transactional, prefix, content)`. The message's LSN will not be below the result.

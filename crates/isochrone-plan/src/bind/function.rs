@@ -273,6 +273,10 @@ impl Binder<'_> {
         if name == super::hash_partition::NAME && args.len() == 4 {
             return self.hash_partition_call(args, true).map(Callee::Value);
         }
+        if name == super::log_functions::PUBLICATION_TABLES && args.len() == 1 {
+            let names = self.coerce(args.remove(0), Type::Array(&Type::Text))?;
+            return Ok(Callee::BuiltIn(name.to_owned(), vec![names]));
+        }
         let missing = no_function(name, &args);
         let Some((element, array)) = args.pop().and_then(|array| Some((array.ty.element()?, array))) else {
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, "VARIADIC argument must be an array"));

@@ -81,7 +81,19 @@ const CHANGES: Function = function(
     ],
 );
 
+/// Lists the tables of a publication.
+pub const PUBLICATION_TABLES: &str = "pg_get_publication_tables";
+
+/// Its variadic form of PostgreSQL 16 and later, which their subscribers call. No identifier can spell this name.
+pub const TABLES_OF_PUBLICATIONS: Function = function(
+    "pg_get_publication_tables\0",
+    (1, 1),
+    &[Type::Array(&Text)],
+    &[("pubid", Oid), ("relid", Oid), ("attrs", Type::Int2Vector), ("qual", Text)],
+);
+
 const FUNCTIONS: &[Function] = &[
+    TABLES_OF_PUBLICATIONS,
     CHANGES,
     Function { name: "isochrone.change_history", ..CHANGES },
     function(
@@ -123,7 +135,7 @@ const FUNCTIONS: &[Function] = &[
     function("pg_current_wal_flush_lsn", (0, 0), &[], &[("", LSN)]),
     function("pg_current_wal_insert_lsn", (0, 0), &[], &[("", LSN)]),
     function(
-        "pg_get_publication_tables",
+        PUBLICATION_TABLES,
         (1, 1),
         &[Text],
         &[("relid", Oid), ("attrs", Type::Int2Vector), ("qual", Text)],

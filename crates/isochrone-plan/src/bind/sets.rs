@@ -97,6 +97,16 @@ impl Binder<'_> {
             let function = SetFunction::of_records(name, columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.scalar_call(name, args)?] });
         }
+        if name == log_functions::PUBLICATION_TABLES
+            && matches!(&args[..], [names] if names.ty == Type::Array(&Type::Text))
+        {
+            if self.is_new_text() {
+                self.require_postgres_18(&format!("VARIADIC in a call of {name}"))?;
+            }
+            let f = &log_functions::TABLES_OF_PUBLICATIONS;
+            let function = SetFunction::of_records(log_functions::PUBLICATION_TABLES, f.columns.to_vec());
+            return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });
+        }
         if let Some(f) = log_functions::find(name) {
             let function = SetFunction::of_records(f.name, f.columns.to_vec());
             return Ok(SetCall { function: Some(function), args: vec![self.log_rows(f, args)?] });

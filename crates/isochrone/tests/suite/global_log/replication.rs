@@ -130,3 +130,27 @@ async fn one_cluster_subscribes_to_another_with_a_password() {
     assert!(!answer(&ours, "TABLE pg_subscription").await.contains("a%20b"));
     assert_eq!(answer(&ours, "DROP SUBSCRIPTION s").await, "42501");
 }
+
+#[tokio::test]
+async fn a_subscriber_of_postgres_18_can_list_the_published_tables() {
+    let (_dir, server, client) = start().await;
+    run(
+        &client,
+        "CREATE TABLE whole (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED, note text)
+        CREATE TABLE root (id int) PARTITION BY LIST (id); CREATE TABLE leaf PARTITION OF root DEFAULT
+        CREATE PUBLICATION a FOR TABLE whole, leaf
+        CREATE PUBLICATION b FOR TABLE root WITH (publish_via_partition_root)",
+    )
+    .await;
+    let client = common::connect(server.config().options("-c postgres_version=18")).await.unwrap();
+    let listed = |publications| {
+        format!(
+            "SELECT relid::regclass::text, attrs FROM (SELECT (pg_get_publication_tables(VARIADIC
+            array_agg(pubname::text))).* FROM pg_publication WHERE pubname IN ({publications})) t ORDER BY 1"
+        )
+    };
+    assert_eq!(answer(&client, &listed("'a'")).await, "leaf|1\nwhole|1 3");
+    assert_eq!(answer(&client, &listed("'a', 'b'")).await, "root|1\nwhole|1 3");
+    assert_eq!(answer(&client, &listed("'missing'")).await, "");
+    check(&client, "SELECT * FROM pg_get_publication_tables(VARIADIC '{a,missing}') => 42704").await;
+}
