@@ -37,7 +37,7 @@ const CONNECT_TIMEOUT: u64 = 30;
 const SILENCE_MAX: Duration = Duration::from_secs(3_600);
 /// Text forms that mean the same everywhere, and no rows hidden or statements cut short.
 const OPTIONS: &str = "-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c search_path=pg_catalog \
-    -c standard_conforming_strings=on -c row_security=off -c statement_timeout=0";
+    -c standard_conforming_strings=on -c row_security=off -c statement_timeout=0 -c lc_monetary=C";
 
 type Parameters = BTreeMap<String, String>;
 

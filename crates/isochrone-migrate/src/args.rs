@@ -76,6 +76,9 @@ pub struct FinishArgs {
     /// Let the source follow the target afterwards, so that "abort" can go back without losing writes.
     #[arg(long)]
     pub(crate) reverse: bool,
+    /// After "finish --reverse", give up the way back. The source stays read-only.
+    #[arg(long, conflicts_with = "reverse")]
+    pub(crate) end_reverse: bool,
     /// The target as the source reaches it, if that is not what --to says.
     #[arg(long, value_name = "URL", env = "ISOCHRONE_MIGRATE_REVERSE_PUBLISHER", hide_env_values = true)]
     pub(crate) reverse_publisher: Option<String>,

@@ -21,7 +21,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const SETTINGS: &str = "SELECT pg_catalog.set_config(name, value, false) FROM (VALUES
     ('search_path', 'pg_catalog'), ('standard_conforming_strings', 'on'), ('row_security', 'off'),
     ('DateStyle', 'ISO, MDY'), ('IntervalStyle', 'postgres'), ('TimeZone', 'UTC'), ('bytea_output', 'hex'),
-    ('extra_float_digits', '3'), ('synchronous_commit', 'local'), ('default_transaction_read_only', 'off'),
+    ('extra_float_digits', '3'), ('lc_monetary', 'C'),
+    ('synchronous_commit', 'local'), ('default_transaction_read_only', 'off'),
     ('default_transaction_isolation', 'read committed'), ('statement_timeout', '0'), ('lock_timeout', '0'),
     ('idle_in_transaction_session_timeout', '0'), ('idle_session_timeout', '0'), ('transaction_timeout', '0')
     ) AS settings (name, value) WHERE pg_catalog.current_setting(name, true) IS NOT NULL";

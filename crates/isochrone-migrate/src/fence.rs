@@ -6,12 +6,13 @@
 //!
 //! The fence keeps its state in comments, because a table would become part of the user's publications.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 
 use crate::connection::Connection;
-use crate::context::{Context, WRITER};
+use crate::context::{Context, WRITER, now};
 use crate::relations::{self, user_relations};
 use crate::text::{identifier, joined, listed, literal};
 
@@ -23,8 +24,9 @@ const FUNCTION: &str = "isochrone_migrate.refuse_write()";
 const FORMERLY: &str = "Made by isochrone migrate. The former default_transaction_read_only: ";
 /// The function's comment is this, followed by the name of the target's database, once the switch is decided.
 const SWITCHED: &str = "Switched to ";
-/// A session that is in the fence's way at two polls in a row is ended.
-const BLOCKER_POLL: Duration = Duration::from_millis(250);
+const BLOCKER_POLL: Duration = Duration::from_millis(25);
+/// A transaction that is in the fence's way has so long to end by itself.
+const BLOCKER_GRACE: Duration = Duration::from_millis(500);
 /// For a session that cannot be ended.
 const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '10s'";
 const EXIT_POLL: Duration = Duration::from_millis(10);
@@ -66,6 +68,7 @@ pub async fn read(source: &Connection) -> Result<Fence> {
 
 /// When this returns, the source has committed its last write, and has flushed it.
 pub async fn raise(cx: &Context, source: &Connection) -> Result<()> {
+    let read_only = format!("ALTER DATABASE {} SET {SETTING} = on", identifier(cx.source.database()));
     if read(source).await? == Fence::Absent {
         let query = format!(
             "SELECT split_part(setting, '=', 2) FROM pg_db_role_setting, unnest(setconfig) setting, pg_database d
@@ -78,9 +81,8 @@ pub async fn raise(cx: &Context, source: &Connection) -> Result<()> {
             CREATE FUNCTION {FUNCTION} RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
                 RAISE read_only_sql_transaction USING MESSAGE = 'isochrone migrate has made this database read-only';
             END $$;
-            ALTER DATABASE {} SET {SETTING} = on;",
-            literal(&format!("{FORMERLY}{former}")),
-            identifier(cx.source.database())
+            {read_only};",
+            literal(&format!("{FORMERLY}{former}"))
         );
         let tables = format!("SELECT nspname, relname FROM {} AND relkind IN ('r', 'p')", user_relations());
         for table in relations::names(source, &tables).await? {
@@ -91,6 +93,9 @@ pub async fn raise(cx: &Context, source: &Connection) -> Result<()> {
             );
         }
         execute_past_blockers(cx, source, &sql).await.context("cannot stop the source's writers")?;
+    } else {
+        // An interrupted `lift` leaves the triggers without the setting.
+        source.execute(&read_only).await?;
     }
     end_clients(source).await?;
     // A session may have committed a large object asynchronously before it ended. This commit flushes that too.
@@ -120,22 +125,31 @@ pub async fn lift(cx: &Context, source: &Connection) -> Result<()> {
     execute_past_blockers(cx, source, &sql).await.context("cannot let the source's writers go on")
 }
 
-/// Runs one transaction, and ends the sessions that keep it waiting for a lock.
+/// Runs one transaction, and ends the sessions that keep it waiting for a lock. One that waits for this
+/// transaction in turn is ended at once, since busy writers would otherwise cost the grace at every table.
 async fn execute_past_blockers(cx: &Context, source: &Connection, sql: &str) -> Result<()> {
     let (observer, pid) = (cx.open_source().await?, source.value("SELECT pg_backend_pid()").await?);
     let query = format!(
-        "SELECT pid, xact_start FROM pg_stat_activity WHERE pid = ANY (pg_blocking_pids({})) AND {MAY_END}",
+        "SELECT pid, xact_start, {0} = ANY (pg_blocking_pids(pid)) FROM pg_stat_activity
+        WHERE pid = ANY (pg_blocking_pids({0})) AND {MAY_END}",
         literal(&pid)
     );
     let evict = async {
-        let mut before = Vec::new();
+        let mut first_seen = BTreeMap::new();
         loop {
             tokio::time::sleep(BLOCKER_POLL).await;
-            let blockers = observer.rows(&query).await?;
-            for [pid, _] in blockers.iter().filter(|blocker| before.contains(*blocker)) {
-                observer.execute(&format!("SELECT pg_terminate_backend({})", literal(pid))).await?;
+            let mut present = BTreeMap::new();
+            for [pid, began, is_deadlocked] in observer.rows(&query).await? {
+                let transaction = (pid, began);
+                let since = first_seen.remove(&transaction).unwrap_or_else(now);
+                if is_deadlocked == "t" || since.elapsed() >= BLOCKER_GRACE {
+                    observer
+                        .execute(&format!("SELECT pg_terminate_backend({})", literal(&transaction.0)))
+                        .await?;
+                }
+                present.insert(transaction, since);
             }
-            before = blockers;
+            first_seen = present;
         }
     };
     let sql = format!("{LOCK_TIMEOUT}; {sql}");

@@ -130,8 +130,12 @@ pub async fn await_copy(
     loop {
         let uncopied = uncopied(target).await?;
         if uncopied.is_empty() || now() >= due {
-            watch.observe(streams(source, target).await?)?;
-            let line = describe_copy(source, tables, &uncopied).await?;
+            let streams = streams(source, target).await?;
+            let mut line = describe_copy(source, tables, &uncopied).await?;
+            for Stream { name, error, .. } in streams.iter().filter(|stream| !stream.error.is_empty()) {
+                line += &format!("\nThe subscription {name} has failed, and is tried again: {error}");
+            }
+            watch.observe(streams)?;
             if line != shown {
                 cx.say(&line);
             }

@@ -57,9 +57,9 @@ pub struct Table {
     pub bytes: u64,
     pub is_unlogged: bool,
     pub published: Published,
-    /// Quoted.
-    pub columns: Vec<String>,
-    /// Those that are not generated.
+    /// For each column, an expression that has the same text at both servers if the values are equal.
+    pub compared_values: Vec<String>,
+    /// The quoted names of the columns that are not generated.
     pub written_columns: Vec<String>,
 }
 
@@ -122,7 +122,7 @@ async fn tables(source: &Connection) -> Result<Vec<Table>> {
     for [oid, schema, name, bytes, unlogged, identified, by_all_columns, unique] in
         source.rows(&query).await?
     {
-        let (columns, written_columns) = columns.remove(&oid).unwrap_or_default();
+        let (compared_values, written_columns) = columns.remove(&oid).unwrap_or_default();
         let (name, bytes, is_unlogged) = (Name::new(&schema, &name), number(&bytes)?, unlogged == "t");
         let published = if is_unlogged || written_columns.is_empty() {
             Published::Nothing
@@ -133,23 +133,31 @@ async fn tables(source: &Connection) -> Result<Vec<Table>> {
         } else {
             Published::Inserts
         };
-        tables.push(Table { name, bytes, is_unlogged, published, columns, written_columns });
+        tables.push(Table { name, bytes, is_unlogged, published, compared_values, written_columns });
     }
     Ok(tables)
 }
 
-/// All columns and the written ones, by the oid of their table.
+/// The compared values and the written columns, by the oid of their table.
 async fn columns(source: &Connection) -> Result<BTreeMap<String, (Vec<String>, Vec<String>)>> {
     let query = format!(
-        "SELECT attrelid, attname, attgenerated FROM pg_attribute, {} AND relkind = 'r' AND attrelid = c.oid
+        "SELECT attrelid, attname, attgenerated, typsend, (SELECT proname FROM pg_proc WHERE oid = typsend)
+        FROM pg_attribute, pg_type t, {} AND relkind = 'r' AND attrelid = c.oid AND t.oid = atttypid
         AND attnum > 0 AND NOT attisdropped ORDER BY attrelid, attnum",
         user_relations()
     );
     let mut columns = BTreeMap::<_, (Vec<_>, Vec<_>)>::new();
-    for [table, name, generated] in source.rows(&query).await? {
-        let (all, written) = columns.entry(table).or_default();
-        all.push(identifier(&name));
-        written.extend(generated.is_empty().then(|| identifier(&name)));
+    for [table, name, generated, send, bare_send] in source.rows(&query).await? {
+        let ((compared, written), name) = (columns.entry(table).or_default(), identifier(&name));
+        // Floats are compared by their bits (see `rows`), but a NaN has many forms.
+        compared.push(match bare_send.as_str() {
+            "float4send" | "float8send" => {
+                format!("CASE WHEN {name} = 'NaN' THEN '' ELSE float8send({name}::float8) END")
+            }
+            "vector_send" | "halfvec_send" | "sparsevec_send" => format!("{send}({name})"),
+            _ => name.clone(),
+        });
+        written.extend(generated.is_empty().then_some(name));
     }
     Ok(columns)
 }

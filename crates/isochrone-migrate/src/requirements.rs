@@ -12,6 +12,8 @@ use crate::streams::{self, PREFIX};
 use crate::text::{literal, size};
 
 pub const OLDEST_VERSION: u64 = 13;
+/// The highest value of the target's `postgres_version`.
+const NEWEST_SHOWN: u64 = 18;
 
 /// A query for the objects or values that a finding concerns. It has no rows if all is well.
 ///
@@ -181,6 +183,12 @@ const OBJECTS: &[Probe] = &[
         query: "SELECT nspname || '.' || relname FROM {relations} AND relkind = 'm' AND relispopulated ORDER BY 1",
         remedy: "Allow for that time, and expect rows that are newer than the source's.",
     },
+    Probe {
+        severity: Warning,
+        what: "large objects do not follow, and finish reads them all while the writers are stopped",
+        query: "SELECT count(*) FROM pg_largeobject_metadata HAVING count(*) > 0",
+        remedy: "Allow for that time, or move their contents into columns of the type bytea.",
+    },
 ];
 
 const TARGET: &[Probe] = &[Probe {
@@ -265,6 +273,14 @@ pub async fn check_target(source: &Connection, target: &Connection, findings: &m
     let mut extensions = source.column("SELECT extname FROM pg_extension ORDER BY 1").await?;
     extensions.retain(|name| !available.contains(name));
     findings.add_all(Unsupported, "extensions", &extensions, "Replace what uses them, and drop them.");
+    let (here, there) = (source.major_version().await?, target.major_version().await?);
+    if here > there && there < NEWEST_SHOWN {
+        findings.add(
+            Warning,
+            format!("the source is PostgreSQL {here}, and the target shows its clients {there}"),
+            format!("Run SET CLUSTER SETTING postgres_version = {NEWEST_SHOWN} there."),
+        );
+    }
     let default = "SELECT reset_val FROM pg_settings WHERE name = 'default_transaction_isolation'";
     let (here, there) = (source.value(default).await?, target.value(default).await?);
     if here != there {

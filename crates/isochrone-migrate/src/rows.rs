@@ -9,10 +9,14 @@ use crate::relations::Table;
 
 /// The checksum is a sum of the rows' hashes, so it needs no order and counts duplicates. The rows stay at their
 /// servers.
+///
+/// Where two shortest texts are equally near to a float, the servers choose different ones. So floats within
+/// other values, such as arrays and points, are rounded to the digits that their type guarantees.
 fn checksum_query(table: &Table) -> String {
-    let hash = format!("sha256(convert_to(ROW({})::text, 'UTF8'))", table.columns.join(", "));
+    let hash = format!("sha256(convert_to(ROW({})::text, 'UTF8'))", table.compared_values.join(", "));
     format!(
-        "SELECT count(*), sum(('x' || left(encode({hash}, 'hex'), 16))::bit(64)::bigint) FROM ONLY {}",
+        "SET LOCAL extra_float_digits = 0;
+        SELECT count(*), sum(('x' || left(encode({hash}, 'hex'), 16))::bit(64)::bigint) FROM ONLY {}",
         table.name.sql
     )
 }

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::dump::PgDump;
 use crate::findings::{Findings, Severity};
 use crate::globals;
-use crate::relations::{self, Name, Relations, user_relations};
+use crate::relations::{self, IN_USER_SCHEMA, Name, Relations, user_relations};
 use crate::script::{SESSION_SETTING, Statement};
 use crate::state::{self, State};
 use crate::text::{identifier, literal};
@@ -115,18 +115,22 @@ async fn check_bodies(
 async fn suspend(source: &Connection, target: &Connection) -> Result<Vec<String>> {
     let mut steps = Vec::new();
     let constraints = format!(
-        "SELECT nspname, relname, conname, pg_get_constraintdef(k.oid), obj_description(k.oid, 'pg_constraint')
-        FROM pg_constraint k, {} AND conrelid = c.oid AND contype IN ('c', 'n') AND NOT convalidated
-        AND coninhcount = 0 ORDER BY 1, 2, 3",
+        "SELECT kind, nspname, relname, conname, pg_get_constraintdef(k.oid), obj_description(k.oid, 'pg_constraint')
+        FROM pg_constraint k JOIN (SELECT 'TABLE' AS kind, c.oid, nspname, relname FROM {} UNION ALL
+            SELECT 'DOMAIN', t.oid, nspname, typname FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace
+            WHERE typtype = 'd' AND {IN_USER_SCHEMA}
+        ) o ON o.oid = CASE kind WHEN 'TABLE' THEN conrelid ELSE contypid END
+        WHERE contype IN ('c', 'n') AND NOT convalidated AND coninhcount = 0 ORDER BY 1, 2, 3, 4",
         user_relations()
     );
-    for [schema, table, name, definition, comment] in source.rows(&constraints).await? {
-        let (table, name) = (Name::new(&schema, &table).sql, identifier(&name));
-        let mut restore = format!("ALTER TABLE {table} ADD CONSTRAINT {name} {definition}");
+    for [kind, schema, owner, name, definition, comment] in source.rows(&constraints).await? {
+        let (owner, name) = (Name::new(&schema, &owner).sql, identifier(&name));
+        let mut restore = format!("ALTER {kind} {owner} ADD CONSTRAINT {name} {definition}");
         if !comment.is_empty() {
-            restore += &format!("; COMMENT ON CONSTRAINT {name} ON {table} IS {}", literal(&comment));
+            let domain = if kind == "DOMAIN" { "DOMAIN " } else { "" };
+            restore += &format!("; COMMENT ON CONSTRAINT {name} ON {domain}{owner} IS {}", literal(&comment));
         }
-        steps.push((format!("ALTER TABLE {table} DROP CONSTRAINT {name}"), restore));
+        steps.push((format!("ALTER {kind} {owner} DROP CONSTRAINT {name}"), restore));
     }
     for [schema, table, name, mode] in source.rows(&replica_triggers()).await? {
         let (table, name) = (Name::new(&schema, &table).sql, identifier(&name));

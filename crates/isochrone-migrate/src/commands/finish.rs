@@ -79,6 +79,7 @@ impl Finish<'_> {
                 "the switch was made without --reverse, and a way back would lack the target's writes since then"
             );
         } else {
+            ensure!(!self.args.end_reverse, "--end-reverse applies only after the switch");
             let state = state.as_ref().context(NOT_STARTED)?;
             self.switch(&pairs, state).await?;
         }
@@ -88,6 +89,9 @@ impl Finish<'_> {
                 .conclude(target)
                 .await
                 .context("cannot restore the constraints and triggers that start took away")?;
+        }
+        if self.args.end_reverse {
+            reverse::remove(source, target).await?;
         }
         let has_way_back = reverse::start(source, target).await?;
         streams::unpublish(source).await?;

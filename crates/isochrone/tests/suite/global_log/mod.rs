@@ -2,6 +2,7 @@
 
 mod backup;
 mod journals;
+mod migrate;
 mod reading;
 mod replication;
 mod restore_access;
