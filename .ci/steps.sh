@@ -59,6 +59,8 @@ table() {
   row replication 20 binary replication soak $((45 * factor)) 20000
   row backups 20 binary replication backups
   row debezium 20 binary debezium
+  both migrate-pagila 20 binary migrate_pagila
+  both migrate-gitea 30 binary migrate_gitea
   row security 15 binary security
   row deployment 20 binary deployment
   row drills 20 binary judge drills
@@ -319,6 +321,16 @@ replication() {
 debezium() {
   debian javac default-jdk-headless
   judge replication/debezium --stops $((8 * factor))
+}
+
+migrate_pagila() {
+  pagila=$(input pagila)
+  judge migrate/move --seed "$seed" --pagila "$pagila"
+}
+
+migrate_gitea() {
+  need micromamba
+  judge migrate/move --seed "$seed" --gitea
 }
 
 security() {
