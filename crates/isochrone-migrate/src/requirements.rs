@@ -165,6 +165,14 @@ const OBJECTS: &[Probe] = &[
     },
     Probe {
         severity: Warning,
+        what: "a superuser becomes the grantor of memberships that other roles have granted",
+        // Before PostgreSQL 16, the grantor has no effect.
+        query: "SELECT member::regrole || ' in ' || roleid::regrole FROM pg_auth_members JOIN pg_roles r ON r.oid = grantor
+            WHERE NOT rolsuper AND current_setting('server_version_num')::int >= 160000 ORDER BY 1",
+        remedy: "If those roles must be able to revoke them, grant them again at the target with GRANTED BY.",
+    },
+    Probe {
+        severity: Warning,
         what: "the database's connection limit is not copied",
         query: "SELECT datconnlimit FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0",
         remedy: "Limit its roles with ALTER ROLE .. CONNECTION LIMIT.",
