@@ -119,7 +119,8 @@ impl TableDescriptor {
     /// The index that is its replica identity.
     pub fn identity_index(&self) -> Option<&IndexDescriptor> {
         match self.replication.identity {
-            Identity::Default => (!self.has_row_id()).then_some(&self.primary),
+            Identity::Default if !self.has_row_id() => Some(&self.primary),
+            Identity::Default => self.indexes.iter().find(|index| index.primary && !index.deferrable),
             Identity::Index(id) => self.named_indexes().find(|index| index.id == id),
             Identity::Nothing | Identity::Full => None,
         }

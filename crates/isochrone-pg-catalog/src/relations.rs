@@ -24,7 +24,7 @@ pub(crate) fn class(s: &Source, oid: u32, schema: &str, name: &str, kind: &str, 
     let heap = matches!(kind, "r" | "m");
     row!(s; oid: oid, relname: name, relnamespace: s.schema_oid(schema), relkind: kind, relnatts: columns as i16,
         relpersistence: if is_temporary(schema) { "t" } else { "p" },
-        relowner: s.owner(oid), relispopulated: true, reltuples: -1.0,
+        relowner: s.owner(oid), relispopulated: true, reltuples: -1.0_f32,
         relacl: s.acl(oid, 0).or_else(|| initial_privileges::of(s, schema, oid, Kind::Table)),
         relam: if heap { HEAP_AM } else { 0 }, relreplident: "n",
         relfilenode: if matches!(kind, "v" | "c" | "I") { 0 } else { oid }, relhasrules: matches!(kind, "v" | "m"))
@@ -107,7 +107,7 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
     }
     for q in s.sequences() {
         let mut row = class(s, q.oid, &q.schema, &q.name, "S", COLUMNS.len());
-        set!(s, row; reltuples: 1.0);
+        set!(s, row; reltuples: 1.0_f32);
         if let Some(logged) = q.logged {
             set!(s, row; relpersistence: if logged { "p" } else { "u" });
         } else if let Some(owner) = q.owned_by.and_then(|(table, _)| s.names.snapshot.table_by_oid(table)) {

@@ -77,7 +77,6 @@ impl TableDescriptor {
     /// Whether a column would be NOT NULL without the parents that hand that down.
     pub fn is_not_null_local(&self, column: &ColumnDescriptor) -> bool {
         match column.not_null_constraint.name {
-            _ if self.partition_of().is_some() => false,
             Some(_) => !column.not_null_constraint.is_inherited,
             None => !self.inheritance.columns.contains(&column.id),
         }

@@ -13,7 +13,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
 use super::relatives::{Table, column_named, mismatch, wrong_object};
-use super::{clones, identity, indexes, inherit, keys};
+use super::{clones, identity, indexes, inherit, keys, not_null};
 use crate::bulk::rewrite::Reader;
 use crate::{DdlContext, wrong_kind};
 
@@ -50,6 +50,9 @@ pub(crate) async fn attach(
         )));
     }
     ctx.check_new_parent(&child, parent)?;
+    if ctx.follows_postgres_18() {
+        child.columns.iter().try_for_each(|column| identity::refuse_own(ctx, &child, column))?;
+    }
     if let Some(extra) = child.columns.iter().find(|c| !c.hidden && column_named(parent, &c.name).is_none()) {
         return Err(mismatch(format!(
             "\"{}\" has a column \"{}\" that its parent lacks",
@@ -83,6 +86,9 @@ pub(super) async fn add_partition(
         (record.parents, record.bound) = (vec![parent.oid], Some(bound.into()));
         record.columns = next.columns.iter().filter(|c| !c.hidden).map(|c| c.id).collect();
         record.checks = parent.checks.iter().map(|check| check.name.clone()).collect();
+        for column in next.columns.iter_mut().filter(|c| !is_new && not_null::hands_down(&parent, &c.name)) {
+            column.not_null_constraint.is_inherited = column.not_null_constraint.name.is_some();
+        }
     })?;
     for column in parent.columns.iter().filter(|column| column.is_identity()) {
         if ctx.follows_postgres_18() {

@@ -9,6 +9,7 @@ use isochrone_catalog::routines::Trigger;
 use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::Site;
+use isochrone_syntax::name::made_name;
 use isochrone_types::{Error, Type};
 
 use super::relatives::{Table, column_in, invalid_object};
@@ -99,23 +100,41 @@ pub(super) async fn hand_down_foreign_key(
         for id in clone.columns.iter_mut().map(|pair| &mut pair.0).chain(&mut clone.delete_sets) {
             *id = column_in(&child, &parent, *id)?;
         }
-        let equal = child.foreign_keys.iter().find(|own| {
+        let equal = child.foreign_keys.iter().position(|own| {
             let renamed = ForeignKeyDescriptor {
                 oid: key.oid,
                 name: key.name.clone(),
                 comment: None,
-                not_valid: own.not_valid || key.not_valid,
+                not_valid: key.not_valid,
+                not_enforced: key.not_enforced,
                 ..(*own).clone()
             };
             renamed == clone && !child.inheritance.clones.contains_key(&own.oid)
         });
-        if let Some(own) = equal {
+        if let Some(at) = equal {
+            let own = child.foreign_keys[at].clone();
+            if own.not_enforced != key.not_enforced {
+                return Err(invalid_object(format!(
+                    "constraint \"{}\" enforceability conflicts with constraint \"{}\" on relation \"{}\"",
+                    key.name, own.name, child.name
+                )));
+            }
             child.inheritance.clones.insert(own.oid, original);
             ctx.put_table(child)?;
+            if own.not_valid && !key.not_valid {
+                for (table, clone) in family(ctx, oid, own.oid) {
+                    let table = ctx.lock_table_in(table, Mode::ShareRowExclusive).await?;
+                    if let Some(clone) = table.foreign_keys.iter().find(|key| key.oid == clone) {
+                        constraints::validate(ctx, &table, &clone.name).await?;
+                    }
+                }
+            }
             continue;
         }
         clone.oid = store::new_oid(ctx.store()).await?;
-        clone.name = constraint_name(&child, None, &key.name)?;
+        let is_taken = ctx.follows_postgres_18() && child.constraint_names().any(|name| *name == key.name);
+        let name = if is_taken { made_name(&key.name, "", "1") } else { key.name.clone() };
+        clone.name = constraint_name(&child, None, &name)?;
         child.inheritance.clones.insert(clone.oid, original);
         child.foreign_keys.push(clone.clone());
         ctx.put_table(child)?;

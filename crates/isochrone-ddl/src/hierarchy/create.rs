@@ -18,6 +18,7 @@ use crate::DdlContext;
 use crate::tables::column::column_at;
 use crate::tables::create_table::{Parts, check_columns, duplicate_column};
 use crate::tables::keys::WantedKey;
+use crate::tables::not_null::WantedNotNull;
 
 /// The parents of a new table. It may have none.
 pub(crate) struct Lineage<'a> {
@@ -123,6 +124,11 @@ impl<'a> Lineage<'a> {
                 return Err(Error::unsupported("an identity for the column of a partition"));
             }
             parts.column_constraint(ctx, &mut column, constraint)?;
+        }
+        if column.not_null && ctx.follows_postgres_18() {
+            // With a name, the constraint is the partition's own.
+            let no_inherit = column.not_null_constraint.no_inherit;
+            parts.not_nulls.push(WantedNotNull { column: def.name.clone(), name: None, no_inherit });
         }
         parts.columns.push(column);
         Ok(())

@@ -26,6 +26,21 @@ pub(crate) fn sequence_of(ctx: &DdlContext<'_>, table: &Table, name: &str) -> Op
     levels.find_map(|level| owned_sequences(ctx, level, Some(column_named(level, name)?.id)).pop())
 }
 
+/// 55000 if the column of a new partition has an identity of its own.
+pub(super) fn refuse_own(
+    ctx: &DdlContext<'_>,
+    table: &TableDescriptor,
+    column: &ColumnDescriptor,
+) -> Result<(), Error> {
+    if !column.is_identity() || is_shared(ctx, table, column) {
+        return Ok(());
+    }
+    let message =
+        format!("table \"{}\" being attached contains an identity column \"{}\"", table.name, column.name);
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("The new partition may not contain an identity column."))
+}
+
 /// Gives these partitions and theirs an identity column of their parent.
 pub(super) async fn hand_down(
     ctx: &mut DdlContext<'_>,
@@ -39,14 +54,7 @@ pub(super) async fn hand_down(
             false => lock_child(ctx, table.oid, Mode::AccessExclusive).await?,
         };
         let at = column_at(&table, &model.name)?;
-        if table.columns[at].is_identity() && !is_shared(ctx, &table, &table.columns[at]) {
-            let message = format!(
-                "table \"{}\" being attached contains an identity column \"{}\"",
-                table.name, model.name
-            );
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_detail("The new partition may not contain an identity column."));
-        }
+        refuse_own(ctx, &table, &table.columns[at])?;
         ctx.edit_table(table.oid, |next| {
             (next.columns[at].generated, next.columns[at].default) = (model.generated, model.default.clone())
         })?;

@@ -2,7 +2,7 @@
 
 use isochrone_catalog::descriptor::{ColumnDescriptor, NotNullConstraint, TableDescriptor};
 use isochrone_gateway::locks::Mode;
-use isochrone_syntax::ast::{ColumnAction, RelationAction};
+use isochrone_syntax::ast::{ColumnAction, ConstraintKind, RelationAction};
 use isochrone_types::{Error, SqlState};
 
 use super::recursion::{lock_child, not_only};
@@ -74,15 +74,33 @@ pub(super) async fn follow(
     let is_validation = matches!(action, RelationAction::ValidateConstraint(_));
     let mode = if is_validation { Mode::ShareUpdateExclusive } else { Mode::AccessExclusive };
     let model = NotNullConstraint { not_valid: !column.not_null, ..inherited(ctx, root, column) };
+    // The constraints that these tables have are their own, and outlast the new one.
+    let (catalog, is_new) = (ctx.catalog(), !was.hands_down_not_null() && ctx.follows_postgres_18());
+    let had_none_above = |child: &Table| {
+        is_new
+            && catalog
+                .parents(child)
+                .all(|parent| parent.oid == root.oid || !hands_down(parent, &column.name))
+    };
     for child in ctx.subtree(root.oid).into_iter().skip(1) {
         let child = lock_child(ctx, child.oid, mode).await?;
         let at = column_at(&child, &column.name)?;
+        if child.columns[at].rejects_null() && had_none_above(&child) {
+            ctx.edit_table(child.oid, |next| make_local(next, at))?;
+        }
+        let child = ctx.table(child.oid)?;
         match &child.columns[at] {
             own if own.not_null_constraint.no_inherit => return Err(changes_no_inherit(&child, at)),
             own if own.not_null || own.rejects_null() && model.not_valid => {
                 ctx.edit_table(child.oid, |_| {})?
             }
-            _ if only => return Err(not_only(root)),
+            _ if only => {
+                if matches!(action, RelationAction::AddConstraint(new) if matches!(new.kind, ConstraintKind::Key { .. }))
+                {
+                    not_null::check_fit_for_key(&child, &[at])?;
+                }
+                return Err(not_only(root));
+            }
             own if own.rejects_null() => not_null::validate(ctx, &child, at).await?,
             _ => {
                 // The writers of a child that lacked the constraint must learn of it.

@@ -100,6 +100,9 @@ pub(crate) async fn steps(
     only: bool,
     mode: Mode,
 ) -> Result<Vec<Step>, Error> {
+    if ctx.follows_postgres_18() {
+        check_reach(table, action, only)?;
+    }
     let only = only && ctx.catalog().has_children(table.oid);
     let special = match steps_on_not_null(ctx, table, action, only)? {
         None => steps_on_clones(ctx, table, action, only)?,
@@ -115,6 +118,30 @@ pub(crate) async fn steps(
         }
     }
     Ok(steps)
+}
+
+/// PostgreSQL 18 refuses these actions unless they reach a whole hierarchy of partitions.
+fn check_reach(table: &Table, action: &RelationAction, only: bool) -> Result<(), Error> {
+    use ColumnAction::{AddIdentity, DropIdentity, SetIdentity};
+    let name = match action {
+        RelationAction::AlterConstraint(..) | RelationAction::InheritConstraint(..) => None,
+        RelationAction::AlterColumn(name, change)
+            if matches!(**change, AddIdentity(_) | SetIdentity { .. } | DropIdentity { .. }) =>
+        {
+            Some(name)
+        }
+        _ => return Ok(()),
+    };
+    // A partition may have got an identity of its own under the rules of 15.
+    let lacks_identity =
+        |name: &&String| column_named(table, name).is_some_and(|column| !column.is_identity());
+    let is_added =
+        matches!(action, RelationAction::AlterColumn(_, change) if matches!(**change, AddIdentity(_)));
+    match name.filter(|name| table.partition_of().is_some() && (is_added || lacks_identity(name))) {
+        _ if only && table.is_partitioned() => Err(not_only(table)),
+        Some(name) => Err(Member::Column(name).refusal(table, "can only have the identity of its parent")),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn lock_child(ctx: &mut DdlContext<'_>, oid: u32, mode: Mode) -> Result<Table, Error> {
@@ -318,9 +345,14 @@ fn sharing(ctx: &DdlContext<'_>, table: &Table, member: Member, only: bool) -> R
 /// The tables that lose a dropped member: those that neither define it nor have it from another parent.
 fn losing(ctx: &mut DdlContext<'_>, table: &Table, member: Member, only: bool) -> Result<Vec<u32>, Error> {
     let (mut in_order, mut going, mut next) = (vec![table.oid], BTreeSet::from([table.oid]), 0);
+    let can_stay_below = match member {
+        Member::Column(_) => false,
+        Member::Check(_) => ctx.follows_postgres_18(),
+        Member::NotNull(_) => true,
+    };
     if member.comes_from_outside(ctx, table, &going) {
         return Err(member.refusal(table, INHERITED));
-    } else if only && table.is_partitioned() && !matches!(member, Member::NotNull(_)) {
+    } else if only && table.is_partitioned() && !can_stay_below {
         return Err(not_only(table));
     }
     while let Some(&parent) = in_order.get(next) {
@@ -398,8 +430,7 @@ pub(crate) async fn hand_down(
             None if only => return Err(not_only(&new)),
             None => add_column(ctx, &new, column).await?,
             Some(was) if column.is_identity() && !was.is_identity() => {
-                // The dumps of PostgreSQL 15 say ONLY.
-                if new.is_partitioned() && !only && ctx.follows_postgres_18() {
+                if new.is_partitioned() && ctx.follows_postgres_18() {
                     identity::hand_down(ctx, column, &ctx.children(new.oid)).await?
                 }
             }

@@ -307,7 +307,8 @@ pub(crate) fn set_identity(
                 .find(|i| i.name == *name)
                 .ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, missing))?;
             let nullable = table.key_positions(index).iter().any(|at| !table.columns[*at].not_null);
-            if !index.is_always_unique() || !index.is_plain() || nullable {
+            let is_unique = index.is_always_unique() && index.is_plain();
+            if !(is_unique || index.without_overlaps && !index.deferrable) || nullable {
                 return Err(Error::new(
                     SqlState::WRONG_OBJECT_TYPE,
                     format!("index \"{name}\" cannot be used as replica identity"),

@@ -406,6 +406,14 @@ async fn set_type(
     let (declared, using) = (resolve_declared(&new.ty, &ctx.names())?, new.using.as_ref());
     let to = ctx.names().plain(declared)?;
     let column = &table.columns[at];
+    if using.is_some() && column.is_generated() {
+        return Err(about(
+            SqlState::INVALID_COLUMN_DEFINITION,
+            table,
+            &column.name,
+            "is generated and takes no USING",
+        ));
+    }
     let is_defined = ctx.catalog().objects.cast(column.ty, to).is_some();
     if using.is_none() && !is_defined && !can_cast(&column.ty, &to, CastContext::Assignment) {
         return Err(Error::new(
@@ -438,14 +446,6 @@ async fn set_type(
     index_keys::check_keys(ctx, &next)?;
     check_expressions(ctx, &next)?;
     let text = match (&next.columns[at].default, using) {
-        (Some(_), Some(_)) if column.is_generated() => {
-            return Err(about(
-                SqlState::INVALID_COLUMN_DEFINITION,
-                table,
-                &column.name,
-                "is generated and takes no USING",
-            ));
-        }
         _ if column.is_virtual() => {
             put_virtual(ctx, next, at).await?;
             return verify_constraints(ctx, table.oid, at, None).await;

@@ -104,7 +104,7 @@ pub(crate) async fn verify_check(
 }
 
 /// VALIDATE CONSTRAINT.
-pub(super) async fn validate(
+pub(crate) async fn validate(
     ctx: &mut DdlContext<'_>,
     table: &Arc<TableDescriptor>,
     name: &str,

@@ -174,6 +174,12 @@ impl Parts {
         }
         if let Some(name) = &def.storage {
             column.tuning.storage = tuning::storage(name, column.ty)?;
+            if column.ty.typlen() != -1
+                && !["plain", "default"].iter().any(|word| word.eq_ignore_ascii_case(name))
+            {
+                let message = format!("column data type {} can only have storage PLAIN", column.ty);
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
         }
         if let Some(method) = &def.compression {
             column.tuning.compression = tuning::compression(method, column.ty)?;
@@ -499,7 +505,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
         }
         check_columns(parts.columns.len())?;
     }
-    let is_child = !create.inherits.is_empty();
+    let is_child = !create.inherits.is_empty() || create.partition_of.is_some();
     if !parts.not_nulls.is_empty() {
         ctx.require_version(POSTGRES_18, "NOT NULL as a constraint of a table")?;
     }

@@ -215,29 +215,37 @@ pub(crate) async fn add(
         not_enforced: !attributes.is_enforced(),
         comment: None,
     };
+    check_actions(&child, &key)?;
     child.foreign_keys.push(key.clone());
     ctx.put_table(child)?;
     verify(ctx, table, &key).await
 }
 
-/// Can the columns be compared, and changed as the actions say?
-fn check_columns(link: &Link) -> Result<(), Error> {
+/// Can the columns be changed as the actions say?
+fn check_actions(child: &TableDescriptor, key: &ForeignKeyDescriptor) -> Result<(), Error> {
     use ReferentialAction::{Cascade, SetDefault, SetNull};
-    let sets = matches!(link.key.on_update, Cascade | SetNull | SetDefault)
-        || matches!(link.key.on_delete, SetNull | SetDefault);
-    for (child, parent) in link.child_at.iter().zip(&link.parent_at) {
-        let (child, parent) = (&link.child.columns[*child], &link.parent.columns[*parent]);
-        if sets && child.is_generated() {
+    let sets = matches!(key.on_update, Cascade | SetNull | SetDefault)
+        || matches!(key.on_delete, SetNull | SetDefault);
+    for column in key.columns.iter().filter_map(|(id, _)| child.column(*id)).filter(|_| sets) {
+        if column.is_generated() {
             return Err(Error::syntax(
                 "invalid action for foreign key constraint containing generated column",
             ));
+        } else if column.generated == Generated::Always {
+            return Err(Error::unsupported("a referential action that sets a GENERATED ALWAYS identity"));
         }
+    }
+    Ok(())
+}
+
+/// Can the columns be compared and changed?
+fn check_columns(link: &Link) -> Result<(), Error> {
+    check_actions(&link.child, &link.key)?;
+    for (child, parent) in link.child_at.iter().zip(&link.parent_at) {
+        let (child, parent) = (&link.child.columns[*child], &link.parent.columns[*parent]);
         let collator = parent.collation.as_ref().and_then(|collation| collation.locale().collator());
         if link.key.has_period && collator.is_some_and(|collator| !collator.is_deterministic()) {
             return Err(Error::unsupported("a nondeterministic collation in a foreign key with PERIOD"));
-        }
-        if sets && child.generated == Generated::Always {
-            return Err(Error::unsupported("a referential action that sets a GENERATED ALWAYS identity"));
         }
         if !(alike(child.ty, parent.ty)
             || cast::can_cast(&child.ty, &parent.ty, CastContext::Implicit)

@@ -259,8 +259,10 @@ pub(crate) fn rename(
 /// Under the rules of PostgreSQL 18, a constraint keeps its default name when its table or its column is renamed.
 /// Under those of 15, where these names meant nothing, one that is taken gives way.
 pub(crate) fn settle_names(ctx: &DdlContext<'_>, table: &mut TableDescriptor) -> Result<(), Error> {
-    if let Some(old) = ctx.table(table.oid).ok().filter(|_| ctx.follows_postgres_18()) {
-        keep_names(&old, table);
+    if ctx.follows_postgres_18() {
+        let old = ctx.table(table.oid).ok();
+        number_new_names(ctx, old.as_deref(), table);
+        old.iter().for_each(|old| keep_names(old, table));
     }
     if table.columns.iter().all(|column| column.not_null_constraint.name.is_none()) {
         return Ok(());
@@ -285,6 +287,29 @@ pub(crate) fn settle_names(ctx: &DdlContext<'_>, table: &mut TableDescriptor) ->
         }
     }
     Ok(())
+}
+
+/// Gives a new constraint a number if its default name is stored in the schema, as after a table was renamed.
+fn number_new_names(ctx: &DdlContext<'_>, old: Option<&TableDescriptor>, new: &mut TableDescriptor) {
+    let is_new = |column: &ColumnDescriptor| {
+        column.not_null_constraint.name.is_none()
+            && !old.and_then(|old| old.column(column.id)).is_some_and(ColumnDescriptor::rejects_null)
+    };
+    let mut names = new.not_null_names();
+    names.retain(|(at, _)| is_new(&new.columns[*at]));
+    if names.is_empty() {
+        return;
+    }
+    let catalog = ctx.catalog();
+    let others = catalog.tables().filter(|other| other.oid != new.oid && other.schema == new.schema);
+    let stored = others.flat_map(|other| &other.columns).filter_map(|c| c.not_null_constraint.name.as_ref());
+    let taken = BTreeSet::from_iter(stored.filter(|name| name.contains("_not_null")));
+    for (at, _) in names.into_iter().filter(|(_, name)| taken.contains(name)) {
+        let numbered = |n: usize| made_name(&new.name, &new.columns[at].name, &format!("not_null{n}"));
+        let is_free = |name: &String| !taken.contains(name) && check_free(new, name).is_ok();
+        let name = (1..).map(numbered).find(is_free);
+        new.columns[at].not_null_constraint.name = name;
+    }
 }
 
 /// Stores the default names that would change, and those of a child's new constraints, which are its own.

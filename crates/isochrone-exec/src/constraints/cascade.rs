@@ -20,6 +20,7 @@ use isochrone_kv::{BatchRead, BoxFuture, Isolation, Lock};
 use isochrone_plan::Cascade;
 use isochrone_plan::batch::ROW_BYTES;
 use isochrone_plan::table::TableWriter;
+use isochrone_plan::writes::periods::is_within;
 use isochrone_plan::writes::references::{Link, Side, Values, guard, weight};
 use isochrone_sched::Wait;
 use isochrone_types::containers::record::unkeyed;
@@ -149,6 +150,13 @@ pub(crate) fn note_child(
             }
         }
         if let Some(values) = link.of_child(new, x.eval.settings)? {
+            // As in PostgreSQL, a period that shrinks is not checked, unless its first check may be to come.
+            if let Some((from, old)) = old.filter(|(from, _)| link.key.has_period && *from == row)
+                && link.of_child(old, x.eval.settings)?.is_some_and(|old| is_within(&values, &old))
+                && !is_own(&mut *x.txn, from)?
+            {
+                continue;
+            }
             if link.key.deferrable {
                 x.state.noted.children.entry(link.key.oid).or_insert(Children::Rows(Vec::new())).push(row);
             }

@@ -27,6 +27,14 @@ pub fn meet(a: &[Datum], b: &[Datum]) -> bool {
     a.split_last().zip(b.split_last()).is_some_and(|(a, b)| a.1 == b.1 && overlap(a.0, b.0))
 }
 
+/// Whether the first key is of the group of the second, and its period lies within that one's.
+pub fn is_within(part: &[Datum], whole: &[Datum]) -> bool {
+    let both = part.split_last().zip(whole.split_last());
+    both.is_some_and(|(part, whole)| {
+        part.1 == whole.1 && !part.0.is_null() && covers([whole.0].into_iter(), part.0)
+    })
+}
+
 /// What stands for the index entry of these values, in the table that would store them.
 pub(super) fn parent_key(
     link: &Link,

@@ -82,3 +82,82 @@ async fn what_keeps_the_key_or_concerns_another_is_no_conflict() {
         }
     }
 }
+
+const ADD_PERIOD: &str = "insert into c values ('[1,2)', '[5,15)')";
+const SHORTEN: &str = "update p set r = '[0,7)' where v = 1";
+
+/// The child of [`ADD_PERIOD`] needs the first two parents.
+async fn with_periods(test: impl AsyncFn(&TestStore, &mut Client, &mut Client)) {
+    for level in ["read committed", "repeatable read", "serializable"] {
+        for index in ["select", "create index on c (k)"] {
+            println!("{level}, {index}");
+            let store = TestStore::default();
+            let db = database_on(store.clone());
+            let (mut a, mut b) = (Client::new(&db).await, Client::new(&db).await);
+            a.ok("create table p (k int4range, r int4range, v int primary key, w int, unique (k, r without overlaps))").await;
+            a.ok("insert into p select '[1,2)', int4range(10 * v - 10, 10 * v), v from generate_series(1, 3) v").await;
+            a.ok("create table c (k int4range, r int4range, foreign key (k, period r) references p (k, period r))").await;
+            a.ok(index).await;
+            for client in [&mut a, &mut b] {
+                client.ok(&format!("set default_transaction_isolation = '{level}'")).await;
+                client.ok("begin").await;
+            }
+            test(&store, &mut a, &mut b).await;
+            assert_eq!(
+                a.rows("select count(*) from c where not r <@ (select range_agg(r) from p)").await,
+                ["0"]
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn without_locks_a_period_stays_covered() {
+    for parent in [SHORTEN, "delete from p where v = 2"] {
+        for (first, second) in [(ADD_PERIOD, parent), (parent, ADD_PERIOD)] {
+            with_periods(async |store, a, b| {
+                b.ok(second).await;
+                store.lose_locks();
+                a.ok(first).await;
+                a.ok("commit").await;
+                assert!(b.run("commit").await.starts_with("ERROR 40001"), "{second}");
+            })
+            .await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_child_waits_for_a_change_of_its_periods() {
+    for (change, fits) in [(SHORTEN, false), ("update p set r = '[2,10)' where v = 1", true)] {
+        with_periods(async |_, a, b| {
+            let is_fresh = b.rows("show transaction_isolation").await == ["read committed"];
+            b.ok("select from p where v = 3").await;
+            a.ok(change).await;
+            let add = format!("{ADD_PERIOD}; commit");
+            let (out, ()) = tokio::join!(biased; b.run(&add), a.ok("commit"));
+            match (is_fresh, fits) {
+                (true, true) => assert!(!out.contains("ERROR"), "{out}"),
+                (true, false) => assert!(out.contains("23503"), "{out}"),
+                (false, _) => assert!(out.contains("40001"), "{out}"),
+            }
+            b.ok("rollback").await;
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_child_does_not_conflict_with_other_periods_and_columns() {
+    for other in ["update p set w = 1 where v = 1", "delete from p where v = 3"] {
+        for (first, second) in [(ADD_PERIOD, other), (other, ADD_PERIOD)] {
+            with_periods(async |_, a, b| {
+                b.ok(second).await;
+                a.ok(first).await;
+                a.ok("commit").await;
+                b.ok("commit").await;
+            })
+            .await;
+        }
+    }
+}

@@ -156,10 +156,14 @@ pub(crate) async fn copy_from(
         })
         .map(|text| Formula::new(&*view, &settings, &table, &text?.0.encode(), Yields::Condition))
         .transpose()?;
+    if filter.as_ref().is_some_and(|f| f.reads().iter().any(|at| table.columns[*at].is_generated())) {
+        let message = "generated columns are not supported in COPY FROM WHERE conditions";
+        return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
+    }
     let is_unread = |at: usize| !columns.contains(&at) && table.columns[at].default.is_some();
     let needs_more = |e: &Expr| e.any(&|e| matches!(e.kind, Kind::Slot(at) if is_unread(at)));
     if filter.as_ref().is_some_and(|f| !f.draws.is_empty() || f.expr.depth().run(|| needs_more(&f.expr))) {
-        return Err(Error::unsupported("COPY FROM .. WHERE over defaults, generated columns or sequences"));
+        return Err(Error::unsupported("COPY FROM .. WHERE over defaults or sequences"));
     }
     let ddl = &mut session.transaction().ddl;
     // Checks of foreign keys would not see rows that are written in bulk.

@@ -40,7 +40,17 @@ impl Parser<'_> {
         loop {
             compile::step();
             if let Some(last) = constraints.last_mut() {
+                let start = self.index();
                 self.constraint_attributes(&mut last.attributes, false)?;
+                let can_be_off =
+                    matches!(last.kind, ConstraintKind::Check(_) | ConstraintKind::ForeignKey(_));
+                // Earlier releases ignored both.
+                let is_ignored = self.is_stored() || self.is_lenient() && last.attributes.is_enforced();
+                if is_ignored && !can_be_off {
+                    last.attributes.enforced = None;
+                } else if last.attributes.enforced.is_some() && !can_be_off {
+                    return self.refuse(start, Error::syntax("misplaced ENFORCED or NOT ENFORCED clause"));
+                }
             }
             if self.skip_column_option() {
                 continue;
