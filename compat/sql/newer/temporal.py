@@ -58,5 +58,9 @@ def statements(rng: Random) -> Iterator[str]:
         yield f"ALTER TABLE child ADD UNIQUE ({rng.choice(['r', 'r, id', 'n, id, r'])} WITHOUT OVERLAPS)"
         yield "ALTER TABLE child DROP CONSTRAINT covered"
         yield from (write() for _ in range(3))
-        yield f"ALTER TABLE child ADD {reference} {rng.choice(['', 'NOT VALID', 'ON DELETE CASCADE'])}"
+        validity = rng.choice(["", "NOT VALID", "ON DELETE CASCADE"])
+        yield f"ALTER TABLE child ADD {reference} {validity}"
+        # PostgreSQL 18 validates a period that only overlaps one of its parent, so such rows go first.
+        parents = "SELECT range_agg(r) FROM parent WHERE id = child.id"
+        yield f"DELETE FROM child WHERE r && ({parents}) AND NOT r <@ ({parents})"
         yield from ("ALTER TABLE child VALIDATE CONSTRAINT covered", DEFINITIONS, "DROP TABLE child, parent")

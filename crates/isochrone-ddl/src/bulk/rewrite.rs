@@ -327,7 +327,9 @@ pub(crate) async fn check_not_null(
     if open.is_empty() {
         return Ok(());
     }
-    if let Some(rehearsal) = &mut ctx.state.rehearsal {
+    // No copy of the rows would check a virtual column.
+    let are_stored = open.iter().all(|at| !table.columns[*at].is_virtual());
+    if let Some(rehearsal) = ctx.state.rehearsal.as_mut().filter(|_| are_stored) {
         rehearsal.unchecked.insert(table.oid);
         return Ok(());
     }

@@ -41,6 +41,21 @@ pub(super) fn check_fit(child: &Table, at: usize, theirs: &ColumnDescriptor) -> 
     )))
 }
 
+/// 0A000 for SET NOT NULL without ONLY, if the column's constraint is NO INHERIT.
+pub(super) fn check_settable(table: &TableDescriptor, action: &RelationAction) -> Result<(), Error> {
+    if let RelationAction::AlterColumn(name, change) = action
+        && **change == ColumnAction::NotNull(true)
+        && let Some(at) =
+            table.position_of(name).filter(|at| table.columns[*at].not_null_constraint.no_inherit)
+    {
+        return Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            changes_no_inherit(table, at).message.clone(),
+        ));
+    }
+    Ok(())
+}
+
 /// Follows an action on a table with children. `was` is the column before it.
 pub(super) async fn follow(
     ctx: &mut DdlContext<'_>,
@@ -54,7 +69,6 @@ pub(super) async fn follow(
     let is_stronger = column.not_null > was.not_null || !was.hands_down_not_null();
     if !column.hands_down_not_null() {
         return match action {
-            _ if is_set && !only => Err(changes_no_inherit(root, column_at(root, &column.name)?)),
             RelationAction::InheritConstraint(..) if was.hands_down_not_null() => {
                 release(ctx, root, &column.name).await
             }
@@ -90,7 +104,10 @@ pub(super) async fn follow(
         }
         let child = ctx.table(child.oid)?;
         match &child.columns[at] {
-            own if own.not_null_constraint.no_inherit => return Err(changes_no_inherit(&child, at)),
+            own if own.not_null_constraint.no_inherit => {
+                check_settable(&child, action)?;
+                return Err(changes_no_inherit(&child, at));
+            }
             own if own.not_null || own.rejects_null() && model.not_valid => {
                 ctx.edit_table(child.oid, |_| {})?
             }

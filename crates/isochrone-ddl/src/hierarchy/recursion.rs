@@ -103,6 +103,9 @@ pub(crate) async fn steps(
     if ctx.follows_postgres_18() {
         check_reach(table, action, only)?;
     }
+    if !only {
+        not_null::check_settable(table, action)?;
+    }
     let only = only && ctx.catalog().has_children(table.oid);
     let special = match steps_on_not_null(ctx, table, action, only)? {
         None => steps_on_clones(ctx, table, action, only)?,
@@ -176,6 +179,8 @@ fn steps_on_not_null(
             let heir = ctx.table(oid)?;
             if heir.not_null_at(name).is_some_and(|at| heir.columns[at].name == *column) {
                 steps.push((oid, action.clone()));
+            } else if ctx.follows_postgres_18() && member.is_local(&heir) {
+                return Err(crate::tables::constraints::no_constraint(&heir, name));
             }
         }
     } else {

@@ -22,8 +22,7 @@ pub(crate) fn check(table: &TableDescriptor) -> Result<(), Error> {
         return Err(invalid_table(cannot_have("a NO INHERIT constraint")));
     }
     if table.columns.iter().any(|column| column.not_null_constraint.no_inherit) {
-        let message = "not-null constraints on partitioned tables cannot be NO INHERIT";
-        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        return Err(partitioned_no_inherit());
     }
     if !table.parameters.is_empty() {
         return Err(Error::invalid_parameter(cannot_have("storage parameters")));
@@ -33,6 +32,11 @@ pub(crate) fn check(table: &TableDescriptor) -> Result<(), Error> {
     }
     let mut enforced = table.named_indexes().filter(|index| index.unique || index.is_exclusion());
     enforced.try_for_each(|index| check_unique(table, key, index))
+}
+
+pub(crate) fn partitioned_no_inherit() -> Error {
+    let message = "not-null constraints on partitioned tables cannot be NO INHERIT";
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
 
 /// Each partition enforces a unique index or an exclusion constraint alone, so rivals must be in the same one (HI3).

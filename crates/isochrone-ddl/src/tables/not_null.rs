@@ -178,6 +178,9 @@ pub(crate) async fn add(
 ) -> Result<(), Error> {
     let table = ctx.table(oid)?;
     let (at, WantedNotNull { column, name, no_inherit }) = (column_at(&table, &wanted.column)?, wanted);
+    if no_inherit && table.is_partitioned() {
+        return Err(crate::hierarchy::rules::partitioned_no_inherit());
+    }
     let Some(old) = table.not_null_name(at) else {
         name.iter().try_for_each(|name| check_free(&table, name))?;
         let constraint = NotNullConstraint { name, not_valid, no_inherit, ..NotNullConstraint::default() };

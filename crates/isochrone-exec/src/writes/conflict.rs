@@ -81,6 +81,11 @@ pub(crate) fn arbiter_keys(
         keys.push((0, writer.rows.key(row)?));
     }
     for (n, codec) in (1..).zip(&writer.indexes) {
+        // An empty period is an error even if a later index has the row's key.
+        if codec.index().without_overlaps && index.is_none() && keys.is_empty() {
+            let mut own = writer.exclusions.iter().filter(|own| own.index().id == codec.index().id);
+            own.try_for_each(|constraint| constraint.check_period(row, x.eval.settings))?;
+        }
         if index.is_some_and(|i| i != n) || !codec.index().unique {
             continue;
         }

@@ -193,7 +193,7 @@ impl Exclusion {
     }
 
     /// 23514 for an empty range WITHOUT OVERLAPS. It overlaps nothing, so its key would not be unique.
-    fn check_period(&self, row: &[Datum], settings: &Settings) -> Result<(), Error> {
+    pub fn check_period(&self, row: &[Datum], settings: &Settings) -> Result<(), Error> {
         let period = self.elements.last().filter(|_| self.index().without_overlaps);
         let Some(period @ Element { source: Source::Column(at), .. }) = period else { return Ok(()) };
         if row[*at].is_null() || period.holds(&row[*at], &row[*at], settings)? {

@@ -49,3 +49,19 @@ async fn another_generated_key_is_refused() {
         assert_eq!(c.rows("select * from t order by k").await, ["1|0|2", "2|0|4"]);
     }
 }
+
+#[tokio::test]
+async fn a_virtual_column_follows_the_reverted_row() {
+    for mistake in MISTAKES {
+        let db = database();
+        let mut c = Client::new(&db).await;
+        c.ok("create table t (n int, v int generated always as (n + 1) not null); insert into t values (5)")
+            .await;
+        let before = c.rows("select cluster_timestamp()").await.remove(0);
+        c.ok(mistake).await;
+        let txn = c.rows(&format!("select distinct txn from isochrone.changes('{before}')")).await.remove(0);
+        let said = c.run(&format!("select isochrone.revert('{txn}', '{before}')")).await;
+        assert!(!said.contains("ERROR") && !said.contains("WARNING"), "{mistake}: {said}");
+        assert_eq!(c.rows("table t").await, ["5|6"]);
+    }
+}
