@@ -133,6 +133,8 @@ pub const OPAQUE_ROW_IDS: u32 = 4;
 pub const ONLINE_REWRITES: u32 = 4;
 /// Statements pass the gate of a parent, so a table gains a child beside its readers and writers.
 pub const PARENT_GATES: u32 = 4;
+/// Gateways pass on the cancel requests of protocol 3.2, whose secrets have more than four bytes.
+pub const LONG_CANCEL_SECRETS: u32 = 4;
 /// A role has a comment.
 pub const ROLE_COMMENTS: u32 = 4;
 /// A subscription counts its errors, and records when its publisher has last sent a message.

@@ -2,7 +2,7 @@
 //!
 //! It decides the version that the server reports, the shape of the system catalogs, and the default isolation
 //! level. It does not decide which SQL is understood. Where 18 refuses or inherits more than 15 in the definition of a
-//! table, it decides whose rule holds.
+//! table, it decides whose rule holds. The cluster's value alone decides what CREATEROLE means.
 
 /// The setting that chooses it. A session keeps the value that it began with.
 pub const SETTING: &str = "postgres_version";

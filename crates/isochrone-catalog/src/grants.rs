@@ -8,7 +8,7 @@ use crate::oids::FIRST_USER_OID;
 use crate::roles::{PUBLIC, SUPERUSER};
 
 /// Letters and names of privileges, by their stored bits.
-pub(crate) const PRIVILEGES: [(char, &str); 12] = [
+pub(crate) const PRIVILEGES: [(char, &str); 13] = [
     ('a', "insert"),
     ('r', "select"),
     ('w', "update"),
@@ -21,7 +21,11 @@ pub(crate) const PRIVILEGES: [(char, &str); 12] = [
     ('C', "create"),
     ('T', "temporary"),
     ('c', "connect"),
+    ('m', "maintain"),
 ];
+
+/// The bit of MAINTAIN, which PostgreSQL 15 lacks.
+pub const MAINTAIN: u32 = 1 << 12;
 
 /// The bits of these letters.
 pub fn bits(letters: &str) -> u32 {
@@ -64,7 +68,7 @@ impl Kind {
     /// Its letter in `pg_default_acl`, all its privileges, and those that everybody has at first.
     fn letters(self) -> [&'static str; 3] {
         match self {
-            Kind::Table => ["r", "arwdDxt", ""],
+            Kind::Table => ["r", "arwdDxtm", ""],
             Kind::Sequence => ["S", "rwU", ""],
             Kind::Schema => ["n", "UC", ""],
             Kind::Database => ["d", "CTc", "Tc"],
@@ -159,6 +163,13 @@ impl Grants {
             }
         };
         self.acls.get(&column).cloned().unwrap_or_else(usual)
+    }
+
+    /// The privileges that the owner of a table has given itself, unless they are the usual ones.
+    pub fn of_table_owner(&mut self) -> Option<&mut u32> {
+        let (owner, is_table) = (self.owner, self.kind == Kind::Table && self.defaults_in.unwrap_or(0) == 0);
+        let acl = self.acls.get_mut(&0).filter(|_| is_table)?;
+        acl.0.iter_mut().find(|item| item[0] == owner && item[3] == OWNER).map(|item| &mut item[1])
     }
 
     /// Takes away what no chain of grant options leads to from the owner. False: there was nothing.

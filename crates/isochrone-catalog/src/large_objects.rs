@@ -163,8 +163,12 @@ impl LargeObjects {
         store: &dyn KvStore,
         txn: &mut dyn KvTxn,
         wanted: u32,
-        owner: u32,
+        names: &Names,
     ) -> Result<Header, Error> {
+        let owner = names.role;
+        let is_default = |g: &Grants| (g.kind, g.owner, g.defaults_in) == (Kind::LargeObject, owner, Some(0));
+        let defaults = names.snapshot.grants.values().find(|grants| is_default(grants));
+        let acls = defaults.map_or_else(BTreeMap::new, |grants| grants.acls.clone());
         // A restore brings long runs of oids that the counter has not given out, so the steps grow.
         for step in (0..if wanted == 0 { u32::BITS } else { 1 }).map(|n| 1_u64 << n) {
             let mut oid = wanted;
@@ -174,8 +178,7 @@ impl LargeObjects {
                 oid = FIRST_USER_OID + (count % u64::from(u32::MAX - FIRST_USER_OID)) as u32;
             }
             if txn.claim(&self.key(Part::Header, &[oid])).await.map_err(kv_error)? == Claim::Free {
-                let grants =
-                    Grants { oid, kind: Kind::LargeObject, owner, defaults_in: None, acls: BTreeMap::new() };
+                let grants = Grants { oid, kind: Kind::LargeObject, owner, defaults_in: None, acls };
                 let header = Header { size: 0, grants };
                 return self.put_header(txn, &header).map(|()| header);
             }

@@ -9,9 +9,10 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use crate::CatalogSnapshot;
 use crate::descriptor::TableDescriptor;
-use crate::grants::{Grants, Kind, OWNER, PRIVILEGES, acl_name, bits, is_restricted};
+use crate::dialect::Dialect;
+use crate::grants::{Grants, Kind, MAINTAIN, OWNER, PRIVILEGES, acl_name, bits, is_restricted};
 use crate::oids::PUBLIC_OID;
-use crate::roles::{DATABASE_OWNER, MONITOR, PUBLIC, READ_ALL, Reach, Roles, SUPERUSER, WRITE_ALL};
+use crate::roles::{self, DATABASE_OWNER, MONITOR, PUBLIC, READ_ALL, Reach, Roles, SUPERUSER, WRITE_ALL};
 use crate::settings::Settings;
 
 /// Tables of the schema `isochrone` that `pg_monitor` may read. The others show keys or values.
@@ -73,6 +74,16 @@ impl CatalogSnapshot {
     pub fn allows(&self, role: u32, oid: u32, kind: Kind, letters: &str) -> bool {
         self.roles.is_superuser(role)
             || self.privileges(role, &self.grants_on(oid, kind), |_| false).0 & bits(letters) != 0
+    }
+
+    /// May it reindex, cluster or refresh a relation? The owner always may.
+    pub fn maintains(&self, role: u32, oid: u32) -> bool {
+        self.owns(role, oid) || self.allows(role, oid, Kind::Table, "m")
+    }
+
+    /// May it vacuum or analyze a table?
+    pub fn vacuums(&self, role: u32, oid: u32) -> bool {
+        self.maintains(role, oid) || self.owns(role, self.database)
     }
 
     /// Has it a privilege on each of these columns (ids) of a table; without any, on some column?
@@ -145,6 +156,9 @@ impl CatalogSnapshot {
         acl.0.extend(grants.acls.iter().filter(|(id, _)| columns(**id)).flat_map(|(_, acl)| &acl.0));
         let usage = if grants.kind == Kind::Schema { bits("U") } else { 0 };
         acl.0.push([grants.owner, 0, u32::MAX, OWNER]);
+        if grants.kind == Kind::Table {
+            acl.0.push([roles::MAINTAIN, MAINTAIN, 0, OWNER]);
+        }
         if !is_large && !self.needs_own_grant(grants.oid) {
             acl.0.extend([
                 [READ_ALL, bits("r") | usage, 0, OWNER],
@@ -158,18 +172,25 @@ impl CatalogSnapshot {
     }
 
     /// The value of a column such as `relacl`, in a session with this alias.
-    pub fn shown_acl(&self, oid: u32, column: u32, alias: Option<&str>) -> Option<Datum> {
+    pub fn shown_acl(&self, oid: u32, column: u32, alias: Option<&str>, dialect: Dialect) -> Option<Datum> {
         // Where `public` lacks its usual privileges, pg_dump writes a REVOKE.
         let grants =
             if oid == PUBLIC_OID { &self.grants_on(oid, Kind::Schema) } else { &**self.grants.get(&oid)? };
-        self.shown_grants(grants, column, alias)
+        self.shown_grants(grants, column, alias, dialect)
     }
 
     /// The same for given grants.
-    pub fn shown_grants(&self, grants: &Grants, column: u32, alias: Option<&str>) -> Option<Datum> {
+    pub fn shown_grants(
+        &self,
+        grants: &Grants,
+        column: u32,
+        alias: Option<&str>,
+        dialect: Dialect,
+    ) -> Option<Datum> {
+        let shown = if dialect == Dialect::Postgres15 { !MAINTAIN } else { u32::MAX };
         let name = |role| acl_name(self.roles.name(role, alias).unwrap_or_default());
         let item = |&[role, privileges, options, grantor]: &[u32; 4]| {
-            let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| (privileges >> n) & 1 == 1);
+            let held = PRIVILEGES.iter().enumerate().filter(|(n, _)| ((privileges & shown) >> n) & 1 == 1);
             let letters: String = held
                 .flat_map(|(n, (letter, _))| [Some(*letter), ((options >> n) & 1 == 1).then_some('*')])
                 .flatten()
@@ -180,7 +201,8 @@ impl CatalogSnapshot {
                 name(if grantor == OWNER { grants.owner } else { grantor })
             ))
         };
-        Some(Datum::array(Type::Text, grants.acls.get(&column)?.0.iter().map(item).collect()))
+        let items = grants.acls.get(&column)?.0.iter().filter(|item| item[1] & shown != 0);
+        Some(Datum::array(Type::Text, items.map(item).collect()))
     }
 }
 

@@ -4,6 +4,7 @@
 //! name, its *alias*. To all others it is `root`. Only [`Roles::at_login`] treats an unknown name so.
 
 mod map;
+mod membership;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use isochrone_types::{Error, SqlState};
 
 pub(crate) use self::map::Reach;
 pub use self::map::RoleMap;
+pub use self::membership::{Membership, RoleGrant};
 
 /// Some keys, as etcd names them: the first and the end. Without an end it is one key, and the end 0 means none.
 pub type Keys = (Key, Key);
@@ -39,7 +41,16 @@ pub const MONITOR: u32 = 3373;
 pub const READ_ALL: u32 = 6181;
 /// `pg_write_all_data`.
 pub const WRITE_ALL: u32 = 6182;
-/// Roles that every cluster has.
+/// `pg_maintain`.
+pub const MAINTAIN: u32 = 6337;
+/// The predefined roles that PostgreSQL 16 to 18 added. Nothing names them before cluster version 4.
+const RECENT: [(u32, &str); 4] = [
+    (4550, "pg_use_reserved_connections"),
+    (6304, "pg_create_subscription"),
+    (MAINTAIN, "pg_maintain"),
+    (6392, "pg_signal_autovacuum_worker"),
+];
+/// The other roles that every cluster has.
 const PREDEFINED: [(u32, &str); 12] = [
     (MONITOR, "pg_monitor"),
     (3374, "pg_read_all_settings"),
@@ -59,6 +70,11 @@ const MONITOR_GROUPS: [u32; 3] = [3374, READ_ALL_STATS, 3377];
 /// The words of [`RoleDescriptor::attributes`], in their stored order.
 pub const ATTRIBUTES: [&str; 7] = isochrone_syntax::ast::ROLE_ATTRIBUTES;
 
+/// Is it a predefined role that PostgreSQL 15 lacks?
+pub fn is_recent(role: u32) -> bool {
+    RECENT.iter().any(|(oid, _)| *oid == role)
+}
+
 /// A role.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RoleDescriptor {
@@ -74,8 +90,8 @@ pub struct RoleDescriptor {
     pub verifier: Option<String>,
     /// VALID UNTIL, in microseconds since 2000.
     pub valid_until: Option<i64>,
-    /// The roles that it is a member of; true: WITH ADMIN OPTION.
-    pub member_of: BTreeMap<u32, bool>,
+    /// The roles that it is a member of.
+    pub member_of: BTreeMap<u32, Membership>,
     /// Defaults of settings, by database (0: all) and name.
     pub settings: BTreeMap<(u32, String), String>,
     /// A restored object of the first database has the same oid, and has taken the usual key.
@@ -97,7 +113,7 @@ impl RoleDescriptor {
             member_of: MONITOR_GROUPS
                 .iter()
                 .filter(|_| oid == MONITOR)
-                .map(|group| (*group, false))
+                .map(|group| (*group, Membership::plain()))
                 .collect(),
             ..RoleDescriptor::default()
         }
@@ -107,6 +123,11 @@ impl RoleDescriptor {
     pub fn has(&self, attribute: &str) -> bool {
         ATTRIBUTES.iter().zip(self.attributes).any(|(a, on)| on && *a == attribute)
     }
+
+    /// Does this one of its grants give it the privileges of the group?
+    pub fn inherits(&self, grant: &RoleGrant) -> bool {
+        grant.inherit.unwrap_or_else(|| self.has("inherit"))
+    }
 }
 
 /// All roles by oid, [`PUBLIC`] among them.
@@ -115,7 +136,8 @@ pub struct Roles(pub RoleMap);
 
 impl Default for Roles {
     fn default() -> Roles {
-        let all = PREDEFINED.into_iter().chain([(PUBLIC, "public"), (SUPERUSER, SUPERUSER_NAME)]);
+        let all =
+            PREDEFINED.into_iter().chain(RECENT).chain([(PUBLIC, "public"), (SUPERUSER, SUPERUSER_NAME)]);
         let mut roles = RoleMap::default();
         roles.extend(all.map(|(oid, name)| (oid, Arc::new(RoleDescriptor::new(oid, name)))));
         Roles(roles)
@@ -179,16 +201,23 @@ impl Roles {
     }
 
     /// May `role` take on `other`?
-    pub fn is_member(&self, role: u32, other: u32) -> bool {
-        self.is_superuser(role) || self.memberships(role, false).contains(&other)
+    pub fn can_set_role(&self, role: u32, other: u32) -> bool {
+        self.is_superuser(role) || self.settable(role).contains(&other)
+    }
+
+    /// The role and those that it may take on as a member.
+    pub fn settable(&self, role: u32) -> Arc<BTreeSet<u32>> {
+        self.0.groups(role, Reach::Settable)
+    }
+
+    /// Was the role itself granted the ADMIN OPTION on `group`?
+    pub fn is_direct_admin(&self, role: u32, group: u32) -> bool {
+        self.0.get(&role).and_then(|role| role.member_of.get(&group)).is_some_and(Membership::is_admin)
     }
 
     /// Has `role` the ADMIN OPTION on `group`?
     pub fn is_admin(&self, role: u32, group: u32) -> bool {
-        self.memberships(role, false)
-            .iter()
-            .filter_map(|r| self.0.get(r))
-            .any(|r| r.member_of.get(&group) == Some(&true))
+        self.memberships(role, false).iter().any(|role| self.is_direct_admin(*role, group))
     }
 
     /// Is `role` a superuser, `other` itself, or a member that inherits from it?

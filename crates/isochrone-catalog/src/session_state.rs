@@ -45,6 +45,8 @@ impl Characteristics {
 pub struct SessionShared {
     /// The address that the client connected to, if it came over a socket.
     pub server: OnceLock<SocketAddr>,
+    /// `system_user`, unless the client was trusted.
+    pub identity: OnceLock<String>,
     /// `pg_backend_pid()`.
     pub pid: i32,
     /// Its prepared statements, cursors and channels.
@@ -68,6 +70,7 @@ impl SessionShared {
     pub fn new(pid: i32, settings: &Settings) -> SessionShared {
         SessionShared {
             server: OnceLock::new(),
+            identity: OnceLock::new(),
             pid,
             objects: Default::default(),
             slots: Default::default(),

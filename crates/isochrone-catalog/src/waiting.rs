@@ -19,6 +19,10 @@ pub enum WaitingCall {
     Topic(&'static str),
     /// A function on large objects, by its name.
     LargeObject(&'static str),
+    /// `has_largeobject_privilege`.
+    LargeObjectPrivilege,
+    /// `pg_get_acl`, which also knows large objects.
+    Acl,
     /// Gives its argument, which is thus evaluated in order with the other calls that wait.
     InOrder,
     /// The name of a role, after the statement's calls of `set_config` so far.
@@ -59,6 +63,8 @@ impl WaitingCall {
             WaitingCall::SequencePosition => "pg_sequence_last_value",
             WaitingCall::SequenceData => "pg_get_sequence_data",
             WaitingCall::Crosstab => "crosstab",
+            WaitingCall::LargeObjectPrivilege => "has_largeobject_privilege",
+            WaitingCall::Acl => "pg_get_acl",
             WaitingCall::RewriteByRules => "ts_rewrite",
             WaitingCall::Sequence(name)
             | WaitingCall::Log(name)

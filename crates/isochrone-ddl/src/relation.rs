@@ -141,7 +141,7 @@ pub(crate) async fn change(
 /// REINDEX of a table or an index: the table is written anew, with all its indexes.
 pub(crate) async fn reindex(ctx: &mut DdlContext<'_>, statement: &Reindex) -> Result<(), Error> {
     let name = &statement.name;
-    ctx.begin_on(name).await?;
+    ctx.begin_with(name, access::Need::Maintain).await?;
     let oid = match (ctx.find(name)?.ok_or_else(|| ctx.names().missing(name))?, statement.kind) {
         (Object::Table(oid), ObjectKind::Table) | (Object::Index(oid, _), ObjectKind::Index) => oid,
         (_, kind) => return Err(wrong_kind(name, kind)),

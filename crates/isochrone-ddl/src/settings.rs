@@ -32,9 +32,10 @@ pub fn setting_text(name: &str, values: &[SettingValue]) -> Result<String, Error
 /// The clause of a database, a role or a routine.
 pub(crate) fn resolve(ctx: &DdlContext<'_>, change: &SettingChange) -> Result<Change, Error> {
     if let SettingChange::Set(name, _) | SettingChange::FromCurrent(name) = change
-        && name.eq_ignore_ascii_case(dialect::SETTING)
+        && let Some(name) =
+            [dialect::SETTING, "createrole_self_grant"].into_iter().find(|new| name.eq_ignore_ascii_case(new))
     {
-        upgrade::require(&**ctx.db.store(), version::POSTGRES_18, dialect::SETTING)?;
+        upgrade::require(&**ctx.db.store(), version::POSTGRES_18, name)?;
     }
     Ok(match change {
         SettingChange::Set(name, values) => Change::Set(name.clone(), setting_text(name, values)?),

@@ -28,6 +28,7 @@ use isochrone_syntax::builder;
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
+use crate::access::Need;
 use crate::drop::{described, drop_relations};
 use crate::tables::create_table::Parts;
 use crate::tables::{create_table, parameters};
@@ -112,8 +113,8 @@ pub fn refresh<'a>(
     statement: &'a Refresh,
 ) -> BoxFuture<'a, Result<Unfilled, Error>> {
     Box::pin(async move {
-        ctx.begin_on(&statement.name).await?;
-        let (mut table, view) = named(ctx, &statement.name, "materialized view")?;
+        ctx.begin_with(&statement.name, Need::Maintain).await?;
+        let (mut table, view) = named(ctx, &statement.name, "materialized view", Need::Maintain)?;
         if statement.concurrently && statement.no_data {
             return Err(Error::syntax("CONCURRENTLY cannot be used with WITH NO DATA"));
         }
@@ -160,9 +161,17 @@ async fn put(
     Ok(filled.then(|| TableDescriptor::clone(&table)))
 }
 
-fn named(ctx: &DdlContext<'_>, name: &Name, kind: &str) -> Result<(TableDescriptor, ViewDescriptor), Error> {
+fn named(
+    ctx: &DdlContext<'_>,
+    name: &Name,
+    kind: &str,
+    need: Need,
+) -> Result<(TableDescriptor, ViewDescriptor), Error> {
     let table = ctx.named(name)?;
-    ctx.names().require_owner(table.oid, Kind::Table)?;
+    match need {
+        Need::Maintain => ctx.names().require_maintain(table.oid)?,
+        _ => ctx.names().require_owner(table.oid, Kind::Table)?,
+    }
     match table.view.as_deref() {
         Some(view) if table.kind() == kind => Ok((TableDescriptor::clone(&table), view.clone())),
         _ => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a {kind}", name.name))),
@@ -231,7 +240,9 @@ async fn create(
     replace: bool,
 ) -> Result<TableDescriptor, Error> {
     let mut table = match ctx.catalog().check_free(&schema, &name.name) {
-        Err(_) if replace => named(ctx, &Name { schema: Some(schema), ..name.clone() }, "view")?.0,
+        Err(_) if replace => {
+            named(ctx, &Name { schema: Some(schema), ..name.clone() }, "view", Need::Owner)?.0
+        }
         Err(taken) => return Err(taken),
         Ok(()) => {
             // Nothing is ever written under its table id.

@@ -100,8 +100,13 @@ pub async fn signal(db: &Database, session: &SessionEntry, signal: Signal) -> Re
 }
 
 /// Passes a client's cancel request to the gateway of its session. False if it reached no session.
-pub async fn forward_cancel(db: &Database, pid: i32, secret: u32) -> bool {
-    ask_about::<i32>(db, pid, &Request::Cancel { pid, secret }).await.is_ok_and(|hit| !hit.is_empty())
+pub async fn forward_cancel(db: &Database, pid: i32, secret: &[u8]) -> bool {
+    let request = match secret.try_into() {
+        Ok(short) => Request::Cancel { pid, secret: u32::from_be_bytes(short) },
+        Err(_) if !db.store().has_version(version::LONG_CANCEL_SECRETS) => return false,
+        Err(_) => Request::LongCancel { pid, secret: secret.to_vec() },
+    };
+    ask_about::<i32>(db, pid, &request).await.is_ok_and(|hit| !hit.is_empty())
 }
 
 /// The other gateways that can be asked.
@@ -192,6 +197,9 @@ fn serve<'a>(db: &'a Database, request: &'a Request) -> BoxFuture<'a, Result<Byt
                 }))
             }
             Request::Cancel { pid, secret } => {
+                reached(db.sessions().get(pid).filter(|s| s.cancel_with(&secret.to_be_bytes())))
+            }
+            Request::LongCancel { pid, ref secret } => {
                 reached(db.sessions().get(pid).filter(|s| s.cancel_with(secret)))
             }
             Request::Usage(question) => crate::usage::answer(db, question),

@@ -55,7 +55,7 @@ pub(crate) fn pg_database(s: &Source) -> Rows {
         let icu = catalog.locale().and_then(Locale::icu_name);
         let version = catalog.objects.get(DEFAULT_OID).and_then(|c| c.as_collation()?.version.clone());
         row!(s; oid: oid, datname: &*name, datdba: catalog.owner(oid),
-            datacl: catalog.shown_acl(oid, 0, s.names.alias.as_deref()),
+            datacl: catalog.shown_acl(oid, 0, s.names.alias.as_deref(), s.table.dialect),
             encoding: UTF8, datlocprovider: icu.map_or("c", |_| "i"), datcollate: collate,
             datctype: ctype, daticulocale: icu, datcollversion: version,
             datistemplate: matches!(&*name, "template0" | "template1"),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::SequenceDescriptor;
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::grants::acl_name;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::relation::{SessionCall, SessionFunction};
@@ -230,10 +231,12 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             found(vec![Oid, Int4], Text, false, false, Arc::new(call))
         }
         ("acldefault", 2) => {
+            let dialect = names.dialect;
             let call = move |a: &[Datum], _: &EvalContext| {
                 default_acl(
                     a[0].as_str().unwrap_or_default(),
                     roles.name(oid(&a[1]), alias.as_deref()).unwrap_or(&oid(&a[1]).to_string()),
+                    dialect,
                 )
             };
             found(vec![Type::InternalChar, Oid], Text.array_of()?, true, false, Arc::new(call))
@@ -372,10 +375,11 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
 }
 
 /// The rights of everybody and of the owner on a new object of this kind.
-fn default_acl(kind: &str, owner: &str) -> Result<Datum, Error> {
+fn default_acl(kind: &str, owner: &str, dialect: Dialect) -> Result<Datum, Error> {
     let (public, own) = match kind {
         "c" => ("", ""),
-        "r" => ("", "arwdDxt"),
+        "r" if dialect == Dialect::Postgres15 => ("", "arwdDxt"),
+        "r" => ("", "arwdDxtm"),
         "s" => ("", "rwU"),
         "d" => ("Tc", "CTc"),
         "f" => ("X", "X"),

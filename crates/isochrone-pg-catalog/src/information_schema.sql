@@ -294,14 +294,14 @@ SELECT * FROM information_schema.applicable_roles WHERE is_grantable = 'YES';
 CREATE VIEW table_privileges AS
 SELECT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = relowner) AS is_grantable,
     _pg_yes(privilege_type = 'SELECT') AS with_hierarchy, *
-FROM _relations, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE relkind IN ('r', 'p', 'v')
+FROM _relations, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE relkind IN ('r', 'p', 'v') AND privilege_type <> 'MAINTAIN'
     AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW column_privileges AS
 SELECT DISTINCT _pg_role(grantor) AS grantor, _pg_role(grantee) AS grantee, _pg_yes(is_grantable OR grantee = relowner) AS is_grantable,
     table_schema, table_name, column_name, privilege_type
 FROM _attributes, aclexplode(coalesce(relacl, acldefault('r', relowner)) || attacl)
-WHERE relkind IN ('r', 'p', 'v') AND privilege_type NOT IN ('DELETE', 'TRUNCATE', 'TRIGGER')
+WHERE relkind IN ('r', 'p', 'v') AND privilege_type NOT IN ('DELETE', 'TRUNCATE', 'TRIGGER', 'MAINTAIN')
     AND (grantee = 0 OR _pg_enabled(grantor) OR _pg_enabled(grantee));
 
 CREATE VIEW routine_privileges AS

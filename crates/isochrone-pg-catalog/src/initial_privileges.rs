@@ -8,7 +8,12 @@ use isochrone_types::Datum;
 use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};
 
 fn acl(s: &Source, oid: u32, kind: Kind) -> Option<Datum> {
-    s.names.snapshot.shown_grants(&Grants::initial(oid, kind, ROLE_OID), 0, s.names.alias.as_deref())
+    s.names.snapshot.shown_grants(
+        &Grants::initial(oid, kind, ROLE_OID),
+        0,
+        s.names.alias.as_deref(),
+        s.table.dialect,
+    )
 }
 
 /// The first ACL of `pg_catalog` or of a relation in it, unless only the owner has privileges.

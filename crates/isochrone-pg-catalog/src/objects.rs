@@ -58,7 +58,8 @@ fn default_privileges(names: &Names, oid: u32) -> Option<String> {
         Kind::Routine => "functions",
         Kind::Type => "types",
         Kind::Schema => "schemas",
-        Kind::Database | Kind::Object | Kind::LargeObject => return None,
+        Kind::LargeObject => "large objects",
+        Kind::Database | Kind::Object => return None,
     };
     let role = names.role_name(grants.owner)?;
     let schema =

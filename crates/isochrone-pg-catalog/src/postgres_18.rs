@@ -42,9 +42,7 @@ pub(crate) fn written_name(column: &str) -> &str {
 /// The usual value of a new column, where that is not NULL, zero, false or empty.
 pub(crate) fn usual_value(table: &str, column: &str) -> Option<Datum> {
     Some(match (table, column) {
-        ("pg_constraint", "conenforced") | ("pg_auth_members", "inherit_option" | "set_option") => {
-            true.into()
-        }
+        ("pg_constraint", "conenforced") => true.into(),
         ("pg_publication", "pubgencols") => "n".into(),
         ("pg_subscription", "substream") => "f".into(),
         ("pg_subscription", "suborigin") => "any".into(),

@@ -41,7 +41,7 @@ const FUNCTIONS: &[(&str, Kind, &[&str])] = &[
     (
         "has_table_privilege",
         Kind::Table,
-        &["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "REFERENCES", "TRIGGER", "RULE"],
+        &["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "REFERENCES", "TRIGGER", "MAINTAIN", "RULE"],
     ),
     ("has_any_column_privilege", Kind::AnyColumn, COLUMN),
     ("has_column_privilege", Kind::Column, COLUMN),
@@ -55,7 +55,7 @@ const FUNCTIONS: &[(&str, Kind, &[&str])] = &[
     ("has_foreign_data_wrapper_privilege", Kind::Wrapper, &["USAGE"]),
     ("has_server_privilege", Kind::Server, &["USAGE"]),
     ("has_parameter_privilege", Kind::Parameter, &["SET", "ALTER SYSTEM"]),
-    ("pg_has_role", Kind::Role, &["MEMBER", "USAGE"]),
+    ("pg_has_role", Kind::Role, &["MEMBER", "USAGE", "SET"]),
 ];
 
 /// The function of that name, if it is one of these.
@@ -131,7 +131,10 @@ fn holds(
         _ if roles.is_superuser(role) => return true,
         Kind::Role if option => return roles.is_admin(role, oid),
         Kind::Role => {
-            let groups = roles.memberships(role, privilege == "USAGE");
+            let groups = match privilege {
+                "SET" => roles.settable(role),
+                _ => roles.memberships(role, privilege == "USAGE"),
+            };
             return groups.contains(&oid)
                 || oid == DATABASE_OWNER && groups.contains(&catalog.owner(catalog.database));
         }

@@ -112,6 +112,12 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             };
             found(vec![], ty, true, true, Arc::new(call))
         }
+        ("system_user", 0) => {
+            let call = move |_: &[Datum], _: &EvalContext| {
+                Ok(shared.identity.get().map_or(Datum::Null, |identity| identity.as_str().into()))
+            };
+            found(vec![], Type::Text, true, true, Arc::new(call))
+        }
         (CURSOR_POSITION, 1) => {
             let call =
                 move |a: &[Datum], _: &EvalContext| Position::of(&shared, a[0].as_str().unwrap_or_default());

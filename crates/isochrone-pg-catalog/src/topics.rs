@@ -88,7 +88,8 @@ pub(crate) async fn privileges(s: &Source<'_>) -> Rows {
     for resource in Resource::ALL {
         for (name, owner) in Resources::of(catalog).owners(&mut *topics.reader(), resource).await? {
             let oid = Resources::of(catalog).oid(resource, &name);
-            let acl = oid.and_then(|oid| catalog.shown_acl(oid, 0, s.names.alias.as_deref()));
+            let acl =
+                oid.and_then(|oid| catalog.shown_acl(oid, 0, s.names.alias.as_deref(), s.names.dialect));
             let (name, owner) = (name.replace('\0', ""), s.names.role_name(owner));
             rows.push(vec![resource.noun().datum(), name.datum(), owner.datum(), acl.unwrap_or(Datum::Null)]);
         }

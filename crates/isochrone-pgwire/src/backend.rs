@@ -25,6 +25,8 @@ pub struct ClientInfo {
     pub user: String,
     /// The oid of the role that it has proved to be.
     pub role: u32,
+    /// The method and the identity of that proof, as `system_user` shows them. A trusted client has none.
+    pub identity: Option<String>,
     /// It has TLS.
     pub encrypted: bool,
     /// The database's name. The backend answers 3D000 if it has none of that name.
@@ -59,7 +61,7 @@ pub trait Backend: Send + Sync + 'static {
     fn connect(&self, client: &ClientInfo) -> impl Future<Output = Result<Self::Session, Error>> + Send;
 
     /// Passes on a cancel request for a connection that this server does not have. True if it reached one.
-    fn forward_cancel(&self, _process_id: i32, _secret: u32) -> impl Future<Output = bool> + Send {
+    fn forward_cancel(&self, _process_id: i32, _secret: &[u8]) -> impl Future<Output = bool> + Send {
         async { false }
     }
 }
@@ -109,8 +111,12 @@ pub trait Session: Send + 'static {
     fn process_id(&self) -> i32;
     /// How to break off its statements.
     fn canceller(&self) -> Canceller;
+    /// Whether other servers can pass on a cancel request whose secret has more than four bytes.
+    fn takes_long_secret(&self) -> bool {
+        true
+    }
     /// The secret that its client was given, for cancel requests that other servers pass on.
-    fn set_cancel_secret(&mut self, _secret: u32) {}
+    fn set_cancel_secret(&mut self, _secret: &[u8]) {}
     /// How to break off its statements for good, when its client is gone.
     fn terminator(&self) -> Canceller {
         self.canceller()

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::backend::Canceller;
 
 struct Entry {
-    secret: u32,
+    secret: Vec<u8>,
     cancel: Canceller,
     terminate: Canceller,
 }
@@ -31,7 +31,7 @@ impl CancelKeys {
     pub(crate) fn register(
         self: &Arc<CancelKeys>,
         process_id: i32,
-        secret: u32,
+        secret: Vec<u8>,
         cancel: Canceller,
         terminate: Canceller,
     ) -> Registration {
@@ -41,9 +41,9 @@ impl CancelKeys {
 
     /// Cancels the statement of the connection that has this id and secret; false if there is none. The secrets are
     /// compared in constant time; the caller tells nobody the result (P5).
-    pub(crate) fn cancel(&self, process_id: i32, secret: u32) -> bool {
+    pub(crate) fn cancel(&self, process_id: i32, secret: &[u8]) -> bool {
         let found = match self.lock().get(&process_id) {
-            Some(e) if same(e.secret, secret) => Some(Arc::clone(&e.cancel)),
+            Some(e) if same(&e.secret, secret) => Some(Arc::clone(&e.cancel)),
             _ => None,
         };
         // Called outside of the lock: what it does is the session's.
@@ -58,9 +58,9 @@ impl CancelKeys {
 }
 
 /// Equality without a branch on the bytes.
-fn same(a: u32, b: u32) -> bool {
-    let difference = a.to_be_bytes().iter().zip(b.to_be_bytes()).fold(0, |d, (x, y)| d | (x ^ y));
-    std::hint::black_box(difference) == 0
+fn same(a: &[u8], b: &[u8]) -> bool {
+    let difference = a.iter().zip(b).fold(0, |d, (x, y)| d | (x ^ y));
+    a.len() == b.len() && std::hint::black_box(difference) == 0
 }
 
 impl Drop for Registration {
@@ -82,14 +82,15 @@ mod tests {
         let cancel = move || {
             count.fetch_add(1, Ordering::Relaxed);
         };
-        let entry = keys.register(5, 77, Arc::new(cancel), Arc::new(|| ()));
-        let _other = keys.register(6, 78, Arc::new(|| ()), Arc::new(|| ()));
+        let entry = keys.register(5, vec![77; 4], Arc::new(cancel), Arc::new(|| ()));
+        let _other = keys.register(6, vec![78; 4], Arc::new(|| ()), Arc::new(|| ()));
         keys.terminate_all();
-        assert!(!keys.cancel(5, 78) && !keys.cancel(6, 77) && !keys.cancel(7, 77));
+        assert!(!keys.cancel(5, &[78; 4]) && !keys.cancel(6, &[77; 4]) && !keys.cancel(7, &[77; 4]));
+        assert!(!keys.cancel(5, &[77; 3]) && !keys.cancel(5, &[77; 5]));
         assert_eq!(hits.load(Ordering::Relaxed), 0);
-        assert!(keys.cancel(5, 77));
+        assert!(keys.cancel(5, &[77; 4]));
         assert_eq!(hits.load(Ordering::Relaxed), 1);
         drop(entry);
-        assert!(!keys.cancel(5, 77) && keys.cancel(6, 78));
+        assert!(!keys.cancel(5, &[77; 4]) && keys.cancel(6, &[78; 4]));
     }
 }

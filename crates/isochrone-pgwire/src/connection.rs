@@ -35,6 +35,10 @@ use crate::metrics::{self, Metrics};
 use crate::output::Output;
 use crate::startup::{self, Packet, Startup};
 
+/// The secret for cancelling in protocol 3.0, and in 3.2.
+const SHORT_SECRET_BYTES: usize = 4;
+const LONG_SECRET_BYTES: usize = 32;
+
 /// How long a connection that is to end waits for a request to answer. After that it sends 57P01 unasked.
 pub(crate) const REQUEST_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -311,8 +315,8 @@ where
             }
             Packet::Cancel { process_id, secret } => {
                 // The client waits for the connection to close before it sends its next statement.
-                let hit = shared.keys.cancel(process_id, secret)
-                    || shared.backend.forward_cancel(process_id, secret).await;
+                let hit = shared.keys.cancel(process_id, &secret)
+                    || shared.backend.forward_cancel(process_id, &secret).await;
                 metrics::cancel(hit);
                 return Err(Failure::Closed);
             }
@@ -332,12 +336,17 @@ where
             .with_hint("Connect with sslmode=verify-full, and the cluster's ca.crt as sslrootcert."),
         ));
     }
-    if minor > 0 || !unknown_options.is_empty() {
-        encode::negotiate_protocol_version(&mut out.buf, &unknown_options);
+    if minor > startup::MINOR_MAX || !unknown_options.is_empty() {
+        encode::negotiate_protocol_version(&mut out.buf, minor.min(startup::MINOR_MAX), &unknown_options);
     }
     let role = shared.backend.login_role(&client.user).await.map_err(Failure::Fatal)?;
     (client.role, client.encrypted) = (role.oid, peer.tls.is_some());
     let method = authenticate(link, out, &shared.security, peer, &client.user, role).await?;
+    client.identity = match method {
+        "trust" => None,
+        "certificate" => Some(format!("cert:CN={}", client.user)),
+        _ => Some(format!("scram-sha-256:{}", client.user)),
+    };
     let permit = Arc::clone(&shared.connections).try_acquire_owned().map_err(|_| {
         Failure::Fatal(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"))
     })?;
@@ -345,12 +354,18 @@ where
         let text = "the database system is shutting down";
         return Err(Failure::Fatal(Error::new(SqlState::CANNOT_CONNECT_NOW, text)));
     }
-    let secret = (shared.secrets)()?;
+    let mut secret = Vec::new();
+    while secret.len() < if minor < 2 { SHORT_SECRET_BYTES } else { LONG_SECRET_BYTES } {
+        secret.extend((shared.secrets)()?.to_be_bytes());
+    }
     let mut session = shared.backend.connect(&client).await.map_err(Failure::Fatal)?;
     let cancel: Canceller = session.canceller();
     let process_id = session.process_id();
-    session.set_cancel_secret(secret);
-    let key = shared.keys.register(process_id, secret, cancel, session.terminator());
+    if !session.takes_long_secret() {
+        secret.truncate(SHORT_SECRET_BYTES);
+    }
+    session.set_cancel_secret(&secret);
+    let key = shared.keys.register(process_id, secret.clone(), cancel, session.terminator());
     let (address, tls) = (peer.address.ip().to_string(), if peer.tls.is_some() { "on" } else { "off" });
     shared.security.audit(
         "login",
@@ -368,7 +383,7 @@ where
     for (name, value) in session.parameters() {
         encode::parameter_status(&mut out.buf, &name, &value);
     }
-    encode::backend_key_data(&mut out.buf, process_id, secret);
+    encode::backend_key_data(&mut out.buf, process_id, &secret);
     for notice in session.take_notices() {
         encode::notice(&mut out.buf, &notice);
     }

@@ -5,9 +5,6 @@ use isochrone_types::{Encoding, Error, Type};
 
 use crate::face::{Formats, TxnStatus};
 
-/// The protocol version we speak: 3.0.
-pub(crate) const PROTOCOL_VERSION: i32 = 3 << 16;
-
 /// Writes one message: type, length, then what `body` appends.
 pub(crate) fn message(out: &mut Vec<u8>, tag: u8, body: impl FnOnce(&mut Vec<u8>)) {
     out.push(tag);
@@ -132,17 +129,17 @@ pub(crate) fn parameter_status(out: &mut Vec<u8>, name: &str, value: &str) {
 }
 
 /// BackendKeyData.
-pub(crate) fn backend_key_data(out: &mut Vec<u8>, process_id: i32, secret: u32) {
+pub(crate) fn backend_key_data(out: &mut Vec<u8>, process_id: i32, secret: &[u8]) {
     message(out, b'K', |out| {
         out.extend_from_slice(&process_id.to_be_bytes());
-        out.extend_from_slice(&secret.to_be_bytes());
+        out.extend_from_slice(secret);
     });
 }
 
-/// NegotiateProtocolVersion: we speak 3.0 and do not know these options.
-pub(crate) fn negotiate_protocol_version(out: &mut Vec<u8>, unknown: &[String]) {
+/// NegotiateProtocolVersion: we speak this minor version and do not know these options.
+pub(crate) fn negotiate_protocol_version(out: &mut Vec<u8>, minor: u16, unknown: &[String]) {
     message(out, b'v', |out| {
-        out.extend_from_slice(&PROTOCOL_VERSION.to_be_bytes());
+        out.extend_from_slice(&((3 << 16) | i32::from(minor)).to_be_bytes());
         out.extend_from_slice(&(unknown.len() as i32).to_be_bytes());
         for name in unknown {
             cstr(out, name);

@@ -1,4 +1,4 @@
-//! PostgreSQL's wire protocol, version 3.0, server side: bytes to session commands and back.
+//! PostgreSQL's wire protocol, versions 3.0 and 3.2, server side: bytes to session commands and back.
 //!
 //! ```text
 //! socket ─► input (frames, bounds) ─► frontend (decode) ─► connection ─► Session (the query layer, by trait)

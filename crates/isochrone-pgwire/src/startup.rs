@@ -26,11 +26,16 @@ pub(crate) enum Packet {
         /// From its BackendKeyData.
         process_id: i32,
         /// From its BackendKeyData.
-        secret: u32,
+        secret: Vec<u8>,
     },
     /// A login.
     Startup(Startup),
 }
+
+/// The newest version of the protocol is 3.2. It differs from 3.0 only in the length of the secret for cancelling.
+pub(crate) const MINOR_MAX: u16 = 2;
+/// The lengths that such a secret can have.
+const SECRET_BYTES: std::ops::RangeInclusive<usize> = 4..=256;
 
 /// A StartupMessage.
 #[derive(PartialEq, Eq, Debug)]
@@ -60,7 +65,12 @@ pub(crate) fn packet(bytes: &[u8]) -> Result<Option<(Packet, usize)>, Error> {
     let packet = match r.i32()? {
         SSL_REQUEST => Packet::Ssl,
         GSSENC_REQUEST => Packet::Gss,
-        CANCEL_REQUEST => Packet::Cancel { process_id: r.i32()?, secret: r.i32()? as u32 },
+        CANCEL_REQUEST => match (r.i32()?, r.rest()) {
+            (process_id, secret) if SECRET_BYTES.contains(&secret.len()) => {
+                Packet::Cancel { process_id, secret: secret.to_vec() }
+            }
+            _ => return Err(protocol("invalid length of the key in a cancel request")),
+        },
         version => Packet::Startup(startup(version, r)?),
     };
     Ok(Some((packet, n)))
@@ -71,7 +81,7 @@ fn startup(version: i32, mut r: Reader<'_>) -> Result<Startup, Error> {
     if major != 3 {
         return Err(Error::new(
             SqlState::FEATURE_NOT_SUPPORTED,
-            format!("unsupported frontend protocol {major}.{minor}: server supports 3.0 to 3.0"),
+            format!("unsupported frontend protocol {major}.{minor}: server supports 3.0 to 3.{MINOR_MAX}"),
         ));
     }
     let mut startup = Startup { minor, unknown_options: Vec::new(), client: ClientInfo::default() };
@@ -171,7 +181,7 @@ mod tests {
         assert_eq!(packet(&framed(SSL_REQUEST, b"")).unwrap(), Some((Packet::Ssl, 8)));
         assert_eq!(
             packet(&framed(CANCEL_REQUEST, &[0, 0, 0, 7, 255, 255, 255, 255])).unwrap(),
-            Some((Packet::Cancel { process_id: 7, secret: u32::MAX }, 16))
+            Some((Packet::Cancel { process_id: 7, secret: vec![255; 4] }, 16))
         );
         for bad in [
             b"GET / HTTP/1.1".to_vec(),
@@ -187,6 +197,8 @@ mod tests {
             framed(3 << 16, b"user\0u\0replication\0true\0\0"),
             framed(3 << 16, b"user\0u\0options\0-x\0\0"),
             framed(CANCEL_REQUEST, b"123"),
+            framed(CANCEL_REQUEST, &[1; 4 + 3]),
+            framed(CANCEL_REQUEST, &[1; 4 + 257]),
         ] {
             packet(&bad).unwrap_err();
         }

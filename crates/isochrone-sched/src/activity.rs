@@ -239,7 +239,7 @@ struct Shown {
     query_started: Option<i64>,
     state_changed: i64,
     deadlock_timeout: Duration,
-    cancel_secret: Option<u32>,
+    cancel_secret: Option<Box<[u8]>>,
     warnings: Vec<String>,
     latencies: Latencies,
 }
@@ -385,13 +385,17 @@ impl Activity {
     }
 
     /// Records the secret that its client puts in cancel requests.
-    pub fn set_cancel_secret(&self, secret: u32) {
-        self.shown().cancel_secret = Some(secret);
+    pub fn set_cancel_secret(&self, secret: &[u8]) {
+        self.shown().cancel_secret = Some(secret.into());
     }
 
     /// Breaks off the running statement if this is the session's secret, and says whether it is.
-    pub fn cancel_with(&self, secret: u32) -> bool {
-        let is_right = self.shown().cancel_secret == Some(secret);
+    pub fn cancel_with(&self, secret: &[u8]) -> bool {
+        // The time of the comparison must not tell how many bytes are right.
+        let is_right = self.shown().cancel_secret.as_deref().is_some_and(|own| {
+            let difference = own.iter().zip(secret).fold(0, |sum, (a, b)| sum | (a ^ b));
+            own.len() == secret.len() && std::hint::black_box(difference) == 0
+        });
         if is_right {
             self.cancel.cancel();
         }

@@ -47,6 +47,9 @@ impl Backend for SqlBackend {
         if let Some(server) = client.server {
             session.ctx.shared.server.get_or_init(|| server);
         }
+        if let Some(identity) = &client.identity {
+            session.ctx.shared.identity.get_or_init(|| identity.clone());
+        }
         if let Some(address) = client.address {
             session.activity().set_client(address);
         }
@@ -62,7 +65,7 @@ impl Backend for SqlBackend {
         Ok(session)
     }
 
-    async fn forward_cancel(&self, process_id: i32, secret: u32) -> bool {
+    async fn forward_cancel(&self, process_id: i32, secret: &[u8]) -> bool {
         isochrone_gateway::sessions::forward_cancel(&self.0, process_id, secret).await
     }
 }
@@ -147,7 +150,11 @@ impl Session for SqlSession {
         let handle = self.cancel_handle();
         Arc::new(move || handle.cancel())
     }
-    fn set_cancel_secret(&mut self, secret: u32) {
+    fn takes_long_secret(&self) -> bool {
+        self.ctx.db.store().has_version(isochrone_base::version::LONG_CANCEL_SECRETS)
+    }
+
+    fn set_cancel_secret(&mut self, secret: &[u8]) {
         self.activity().set_cancel_secret(secret);
     }
     fn terminator(&self) -> Canceller {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_base::{Bytes, keyspace};
 use isochrone_catalog::codec::Descriptor;
 use isochrone_catalog::grants::{Grants, Kind};
-use isochrone_catalog::roles::{ATTRIBUTES, PUBLIC, RoleDescriptor, SUPERUSER};
+use isochrone_catalog::roles::{ATTRIBUTES, Membership, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{codec, store};
 use isochrone_catalog::{etcd, oids};
@@ -148,12 +148,14 @@ pub(super) async fn roles(
                 role
             }
         };
-        for (group, admin) in
-            old.member_of.iter().filter_map(|(group, admin)| Some((map.get(*group)?, *admin)))
+        for (group, grants) in
+            old.member_of.iter().filter_map(|(group, grants)| Some((map.get(*group)?, grants)))
         {
             // A membership that this cluster has the other way round stays as it is.
             if !ctx.root().roles.memberships(group, false).contains(&oid) {
-                role.member_of.entry(group).or_insert(admin);
+                // The first superuser stands in for a grantor that is not restored.
+                let grants = grants.0.iter().map(|(by, grant)| (map.get(*by).unwrap_or(SUPERUSER), *grant));
+                role.member_of.entry(group).or_insert_with(|| Membership(grants.collect()));
             }
         }
         // This cluster's password of root must not be put out of force.

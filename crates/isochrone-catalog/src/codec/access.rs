@@ -1,5 +1,7 @@
 //! Roles and grants as bytes, since cluster version [`isochrone_base::version::CATALOG`]. The layout: `docs/formats/catalog.md`.
 
+use std::collections::BTreeMap;
+
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 
 use super::records::{
@@ -8,8 +10,8 @@ use super::records::{
 use super::{VERSION, get_i64, get_opt_str, get_str, put_i64, put_opt_str, put_str};
 use crate::descriptor::{Policy, RowSecurity};
 use crate::etcd::KEY_ACCESS;
-use crate::grants::{Acl, Grants, Kind, OWNER};
-use crate::roles::{Keys, RoleDescriptor};
+use crate::grants::{Acl, Grants, Kind, MAINTAIN, OWNER};
+use crate::roles::{Keys, Membership, RoleDescriptor, RoleGrant, SUPERUSER};
 
 pub(super) const ROLE: u8 = 6;
 pub(super) const GRANTS: u8 = 7;
@@ -34,10 +36,7 @@ pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
     put_i64(&mut out, role.connections.into());
     put_opt_str(&mut out, role.verifier.as_deref());
     put_list(&mut out, role.valid_until.as_slice(), |out, until| put_i64(out, *until));
-    put_list(&mut out, &Vec::from_iter(&role.member_of), |out, &(oid, admin)| {
-        put_u64(out, (*oid).into());
-        put_flags(out, [*admin]);
-    });
+    put_memberships(&mut out, &role.member_of);
     put_list(&mut out, &Vec::from_iter(&role.settings), |out, ((database, name), value)| {
         put_u64(out, (*database).into());
         put_str(out, name);
@@ -65,7 +64,7 @@ pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
         connections: get_i64(r)? as i32,
         verifier: get_opt_str(r)?,
         valid_until: get_list(r, get_i64)?.pop(),
-        member_of: get_list(r, |r| Ok((r.u32()?, get_flags(r)? == [true])))?.into_iter().collect(),
+        member_of: get_memberships(r)?,
         settings: get_list(r, |r| Ok(((r.u32()?, get_str(r)?), get_str(r)?)))?.into_iter().collect(),
         is_displaced: r.remaining() > 0 && r.u8()? == 1,
         keys: if r.remaining() > 0 {
@@ -77,6 +76,38 @@ pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
     })
 }
 
+fn put_memberships(out: &mut Vec<u8>, memberships: &BTreeMap<u32, Membership>) {
+    let grants = memberships.iter().flat_map(|(group, all)| all.0.iter().map(move |grant| (group, grant)));
+    put_list(out, &Vec::from_iter(grants), |out, &(group, (grantor, grant))| {
+        let (RoleGrant { admin, inherit, set }, has_grantor) = (*grant, *grantor != SUPERUSER);
+        put_u64(out, (*group).into());
+        put_flags(out, [admin, !set, inherit.is_some(), inherit == Some(true), has_grantor]);
+        if has_grantor {
+            put_u64(out, (*grantor).into());
+        }
+    });
+}
+
+fn get_memberships(r: &mut Reader) -> Result<BTreeMap<u32, Membership>, DecodeError> {
+    let grants = get_list(r, |r| {
+        let (group, [admin, no_set, has_inherit, inherit, has_grantor]) = (r.u32()?, get_flags(r)?);
+        let grantor = if has_grantor { r.u32()? } else { SUPERUSER };
+        Ok((group, grantor, RoleGrant { admin, inherit: has_inherit.then_some(inherit), set: !no_set }))
+    })?;
+    let mut memberships: BTreeMap<u32, Membership> = BTreeMap::new();
+    for (group, grantor, grant) in grants {
+        memberships.entry(group).or_default().0.insert(grantor, grant);
+    }
+    Ok(memberships)
+}
+
+/// The bit of MAINTAIN is stored inverted for a table's owner, who has it in the rows of earlier releases.
+fn invert_maintain(grants: &mut Grants) {
+    if let Some(privileges) = grants.of_table_owner() {
+        *privileges ^= MAINTAIN;
+    }
+}
+
 fn get_keys(r: &mut Reader) -> Result<(Keys, u8), DecodeError> {
     let (keys, access) = ((r.key()?, r.key()?), r.u8()?);
     KEY_ACCESS.get(usize::from(access)).map(|_| (keys, access)).ok_or(DecodeError::Invalid("access to keys"))
@@ -84,7 +115,8 @@ fn get_keys(r: &mut Reader) -> Result<(Keys, u8), DecodeError> {
 
 /// The bytes of an object's owner and privileges.
 pub fn encode_grants(grants: &Grants) -> Vec<u8> {
-    let mut out = vec![VERSION, GRANTS];
+    let (mut out, mut grants) = (vec![VERSION, GRANTS], grants.clone());
+    invert_maintain(&mut grants);
     put_u64(&mut out, grants.oid.into());
     put_choice(&mut out, &KINDS, grants.kind);
     put_u64(&mut out, grants.owner.into());
@@ -114,6 +146,7 @@ pub(super) fn get_grants(r: &mut Reader) -> Result<Grants, DecodeError> {
             item[3] = r.u32()?;
         }
     }
+    invert_maintain(&mut grants);
     Ok(grants)
 }
 
@@ -146,4 +179,35 @@ pub(super) fn get_row_security(r: &mut Reader) -> Result<RowSecurity, DecodeErro
         })
     })?;
     Ok(RowSecurity { enabled, forced, policies })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::grants::bits;
+
+    #[test]
+    fn memberships_of_earlier_releases_keep_their_bytes() {
+        let earlier = [2, 20, 0, 21, 1];
+        let mut memberships = get_memberships(&mut Reader::new(earlier.to_vec().into())).unwrap();
+        assert_eq!(memberships[&20], Membership::plain());
+        assert!(memberships[&21].is_admin() && !memberships[&21].is_recent());
+        let mut bytes = Vec::new();
+        put_memberships(&mut bytes, &memberships);
+        assert_eq!(bytes, earlier);
+
+        let grant = RoleGrant { admin: false, inherit: Some(false), set: false };
+        memberships.entry(20).or_default().0.insert(30, grant);
+        bytes.clear();
+        put_memberships(&mut bytes, &memberships);
+        assert_eq!(get_memberships(&mut Reader::new(bytes.into())).unwrap(), memberships);
+    }
+
+    #[test]
+    fn in_the_grants_of_earlier_releases_only_the_owner_has_maintain() {
+        let earlier = [VERSION, GRANTS, 99, 0, 10, 0, 1, 0, 2, 10, 127, 0, 20, 127, 0];
+        let grants = get_grants(&mut Reader::new(earlier[2..].to_vec().into())).unwrap();
+        assert_eq!(grants.acl(0).0, [[10, bits("arwdDxtm"), 0, OWNER], [20, bits("arwdDxt"), 0, OWNER]]);
+        assert_eq!(encode_grants(&grants), earlier);
+    }
 }

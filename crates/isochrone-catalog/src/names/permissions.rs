@@ -4,6 +4,7 @@ use isochrone_syntax::name::Name;
 use isochrone_types::{Error, Type};
 
 use crate::Names;
+use crate::dialect::Dialect;
 use crate::grants::{Grants, Kind};
 use crate::permissions::denied;
 use crate::roles::{MONITOR, READ_ALL_STATS, SIGNAL_BACKEND};
@@ -78,13 +79,23 @@ impl Names {
         if owns { Ok(()) } else { Err(denied(format!("must be owner of {}", self.describe(oid, kind)))) }
     }
 
+    /// The current role owns a relation, or has MAINTAIN on it.
+    pub fn require_maintain(&self, oid: u32) -> Result<(), Error> {
+        match self.dialect {
+            _ if self.snapshot.maintains(self.role, oid) => Ok(()),
+            Dialect::Postgres15 => self.require_owner(oid, Kind::Table),
+            Dialect::Postgres18 => Err(self.no_privilege(oid, Kind::Table)),
+        }
+    }
+
     /// Whether the current role may act as the owner of the object that these grants are on.
     pub fn owns_grants(&self, grants: &Grants) -> bool {
         match grants.kind {
+            _ if grants.defaults_in.is_some() => true,
             Kind::LargeObject => {
                 self.is_superuser() || self.snapshot.effective_roles(self.role).contains(&grants.owner)
             }
-            kind => grants.defaults_in.is_some() || self.require_owner(grants.oid, kind).is_ok(),
+            kind => self.require_owner(grants.oid, kind).is_ok(),
         }
     }
 

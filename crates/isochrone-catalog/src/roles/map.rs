@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use super::{DATABASE_OWNER, RoleDescriptor};
+use super::{DATABASE_OWNER, RoleDescriptor, RoleGrant};
 use crate::links::{Link, Linked, Links};
 
 /// The most oids in all remembered memberships. At this bound they are forgotten.
@@ -21,6 +21,8 @@ pub(crate) enum Reach {
     Inherited,
     /// Those, and `pg_database_owner`.
     AsDatabaseOwner,
+    /// Those that it may take on.
+    Settable,
 }
 
 #[derive(Default, Debug)]
@@ -101,10 +103,14 @@ impl RoleMap {
     fn walk(&self, oid: u32, reach: Reach) -> Arc<BTreeSet<u32>> {
         let (mut found, mut todo) = (BTreeSet::from([oid]), vec![oid]);
         while let Some(oid) = todo.pop() {
-            let role = self.by_oid.get(&oid).filter(|role| reach == Reach::All || role.has("inherit"));
-            todo.extend(
-                role.into_iter().flat_map(|role| role.member_of.keys()).filter(|oid| found.insert(**oid)),
-            );
+            let Some(role) = self.by_oid.get(&oid) else { continue };
+            let leads_on = |grant: &RoleGrant| match reach {
+                Reach::All => true,
+                Reach::Inherited | Reach::AsDatabaseOwner => role.inherits(grant),
+                Reach::Settable => grant.set,
+            };
+            let groups = role.member_of.iter().filter(|(_, grants)| grants.0.values().any(leads_on));
+            todo.extend(groups.map(|(group, _)| *group).filter(|group| found.insert(*group)));
         }
         found.extend((reach == Reach::AsDatabaseOwner).then_some(DATABASE_OWNER));
         Arc::new(found)
@@ -120,9 +126,10 @@ impl Extend<(u32, Arc<RoleDescriptor>)> for RoleMap {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::roles::Membership;
 
     fn role(oid: u32, name: &str, groups: &[u32]) -> (u32, Arc<RoleDescriptor>) {
-        let member_of = groups.iter().map(|group| (*group, false)).collect();
+        let member_of = groups.iter().map(|group| (*group, Membership::plain())).collect();
         (oid, Arc::new(RoleDescriptor { member_of, ..RoleDescriptor::new(oid, name) }))
     }
 

@@ -38,6 +38,12 @@ pub(super) fn time_zone(setting: &Setting, _: &str, value: &str) -> Result<Strin
     }
 }
 
+pub(super) fn self_grant(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {
+    let is_option =
+        |word: &str| ["inherit", "set"].iter().any(|known| word.trim().eq_ignore_ascii_case(known));
+    accept_if(value.trim().is_empty() || value.split(',').all(is_option), setting, value)
+}
+
 pub(super) fn abbreviations(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {
     accept_if(matches!(value, "Default" | "Australia" | "India"), setting, value)
 }

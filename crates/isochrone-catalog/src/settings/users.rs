@@ -139,7 +139,7 @@ impl Settings {
             .map_err(|e| Error::invalid_parameter(e.message.clone()))?;
         let allowed = match key {
             SESSION_OID => role == users.login || roles.is_superuser(users.login),
-            _ => roles.is_member(users.session, role),
+            _ => roles.can_set_role(users.session, role),
         };
         if !allowed {
             return Err(denied(format!("permission denied to set {} \"{name}\"", setting.replace('_', " "))));

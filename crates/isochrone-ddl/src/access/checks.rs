@@ -3,6 +3,7 @@
 //! A check that counts comes behind [`DdlContext::begin`]: from there on the statement's catalog stays as it is.
 
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::etcd::ROLE_PREFIX;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::permissions::denied;
@@ -21,6 +22,8 @@ pub enum Need {
     Owner,
     /// To own it or its schema.
     Drop,
+    /// To own it, or to have MAINTAIN.
+    Maintain,
     /// One of the privileges with these letters.
     Privilege(&'static str),
 }
@@ -47,7 +50,8 @@ impl DdlContext<'_> {
         let schema = || names.snapshot.schema_oid(names.snapshot.name_of(oid)?.0);
         match need {
             Need::Drop if schema().is_some_and(|schema| names.snapshot.owns(names.role, schema)) => {}
-            Need::Drop | Need::Owner => names.require_owner(oid, kind)?,
+            Need::Maintain if kind == Kind::Table => names.require_maintain(oid)?,
+            Need::Drop | Need::Owner | Need::Maintain => names.require_owner(oid, kind)?,
             Need::Privilege(letters) => names.require(oid, kind, letters)?,
         }
         Ok(Some(oid))
@@ -85,10 +89,14 @@ impl DdlContext<'_> {
     /// The oid of a role that the current one may take on.
     pub(super) fn require_member(&self, role: u32) -> Result<u32, Error> {
         let roles = &self.root().roles;
-        if roles.is_member(self.role(&Role::Current)?, role) {
+        if roles.can_set_role(self.role(&Role::Current)?, role) {
             return Ok(role);
         }
-        Err(denied(format!("must be member of role \"{}\"", roles.0.get(&role).map_or("", |r| &r.name))))
+        let need = match self.session_settings.dialect() {
+            Dialect::Postgres15 => "be member of role",
+            Dialect::Postgres18 => "be able to SET ROLE",
+        };
+        Err(denied(format!("must {need} \"{}\"", roles.0.get(&role).map_or("", |r| &r.name))))
     }
 
     /// The oid of a role whose privileges the current one has.
@@ -101,17 +109,28 @@ impl DdlContext<'_> {
     }
 
     /// To change or drop a role. CREATEROLE reaches no superuser or member of one, and no role with
-    /// REPLICATION or with access to etcd's keys.
-    pub(super) fn require_role_admin(&self, role: u32) -> Result<(), Error> {
+    /// REPLICATION or with access to etcd's keys. Under the `rules` of 18 it also needs the ADMIN OPTION.
+    pub(super) fn require_role_admin(&self, rules: Dialect, role: u32) -> Result<(), Error> {
         let roles = &self.root().roles;
         let strong = roles.memberships(role, false).iter().any(|role| roles.is_superuser(*role))
             || roles.has(role, "replication")
             || roles.reaches_keys(role);
-        self.names().require_attribute(if strong { "superuser" } else { "createrole" }, "change this role")
+        self.names()
+            .require_attribute(if strong { "superuser" } else { "createrole" }, "change this role")?;
+        let current = self.names().role;
+        if rules == Dialect::Postgres18 && !roles.is_superuser(current) && !roles.is_admin(current, role) {
+            return Err(needs_admin_option("change this role"));
+        }
+        Ok(())
     }
 
     /// To give a role these options. Everybody may change their own password.
-    pub(super) fn require_role_options(&self, role: u32, options: &[RoleOption]) -> Result<(), Error> {
+    pub(super) fn require_role_options(
+        &self,
+        rules: Dialect,
+        role: u32,
+        options: &[RoleOption],
+    ) -> Result<(), Error> {
         if role == self.role(&Role::Current)? && matches!(options, [RoleOption::Password(_)]) {
             return Ok(());
         }
@@ -120,30 +139,43 @@ impl DdlContext<'_> {
                 self.names().require_attribute("superuser", "name a role of etcd's API")?;
             }
             let &RoleOption::Attribute(at, on) = option else { continue };
-            if ["superuser", "replication", "bypassrls"].contains(&ATTRIBUTES[at])
-                && on != self.root().roles.has(role, ATTRIBUTES[at])
-            {
-                self.names().require_attribute(
-                    "superuser",
-                    &format!("change {}", ATTRIBUTES[at].to_ascii_uppercase()),
-                )?;
+            let needed = match (ATTRIBUTES[at], rules) {
+                (own @ ("createdb" | "bypassrls"), Dialect::Postgres18) => Some(own),
+                ("superuser" | "replication" | "bypassrls", _) => Some("superuser"),
+                _ => None,
+            };
+            if let Some(needed) = needed.filter(|_| on != self.root().roles.has(role, ATTRIBUTES[at])) {
+                let action = format!("change {}", ATTRIBUTES[at].to_ascii_uppercase());
+                self.names().require_attribute(needed, &action)?;
             }
             if (role, ATTRIBUTES[at], on) == (SUPERUSER, "superuser", false) {
                 return Err(denied("the first superuser must stay one"));
             }
         }
-        self.require_role_admin(role)
+        self.require_role_admin(rules, role)
     }
 
     /// To change the members of a role.
-    pub(super) fn require_group_admin(&self, group: u32) -> Result<(), Error> {
-        let roles = &self.root().roles;
-        match roles.memberships(group, false).iter().any(|role| roles.is_superuser(*role)) {
-            false if roles.is_admin(self.role(&Role::Current)?, group) => Ok(()),
-            strong => self.names().require_attribute(
-                if strong || roles.reaches_keys(group) { "superuser" } else { "createrole" },
-                "change the members of this role",
-            ),
+    pub(super) fn require_group_admin(&self, rules: Dialect, group: u32) -> Result<(), Error> {
+        const ACTION: &str = "change the members of this role";
+        let (roles, current) = (&self.root().roles, self.role(&Role::Current)?);
+        // A membership without INHERIT and SET passes on no ADMIN OPTION.
+        let usable = [roles.memberships(current, true), roles.settable(current)];
+        let is_admin =
+            usable.iter().flat_map(|all| all.iter()).any(|role| roles.is_direct_admin(*role, group));
+        let strong = roles.memberships(group, false).iter().any(|role| roles.is_superuser(*role));
+        if roles.is_superuser(current) || is_admin && !strong {
+            Ok(())
+        } else if strong || roles.reaches_keys(group) {
+            self.names().require_attribute("superuser", ACTION)
+        } else if rules == Dialect::Postgres15 {
+            self.names().require_attribute("createrole", ACTION)
+        } else {
+            Err(needs_admin_option(ACTION))
         }
     }
+}
+
+fn needs_admin_option(action: &str) -> Error {
+    denied(format!("permission denied to {action}")).with_detail("It needs the ADMIN OPTION on the role.")
 }

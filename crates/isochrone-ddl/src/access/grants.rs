@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use isochrone_catalog::grants::{Grants, Kind, OWNER, bits, privilege};
+use isochrone_base::version::POSTGRES_18;
+use isochrone_catalog::dialect::Dialect;
+use isochrone_catalog::grants::{Grants, Kind, MAINTAIN, OWNER, bits, privilege};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::oids::FIRST_USER_OID;
 use isochrone_catalog::roles::{PUBLIC, SUPERUSER};
@@ -30,6 +32,13 @@ pub(crate) fn put(ctx: &mut DdlContext<'_>, oid: u32, mut grants: Option<Grants>
     let own = ctx.database.oid;
     if let Some(grants) = &mut grants {
         grants.acls.retain(|column, acl| *column == 0 || !acl.0.is_empty());
+        if !ctx.store().has_version(POSTGRES_18) {
+            // Until then an owner has MAINTAIN exactly if it has another privilege.
+            if let Some(privileges) = grants.of_table_owner() {
+                *privileges = if *privileges == MAINTAIN { 0 } else { *privileges | MAINTAIN };
+            }
+            grants.acls.values_mut().for_each(|acl| acl.0.retain(|item| item[1] != 0));
+        }
         if grants.kind == Kind::Database {
             ctx.database.oid = oid;
         } else if grants.defaults_in.is_some() {
@@ -171,8 +180,10 @@ pub(super) async fn grant(
                 .chain(granted_built_ins)
                 .collect()
         }
-        GrantObjects::Future(ObjectKind::Schema, _, schemas) if !schemas.is_empty() => {
-            return Err(invalid("default privileges on schemas take no IN SCHEMA".to_owned()));
+        GrantObjects::Future(kind @ (ObjectKind::Schema | ObjectKind::LargeObject), _, schemas)
+            if !schemas.is_empty() =>
+        {
+            return Err(invalid(format!("default privileges on {}s take no IN SCHEMA", kind.word())));
         }
         GrantObjects::Future(kind, owners, schemas) => {
             let kind = match kind {
@@ -180,11 +191,16 @@ pub(super) async fn grant(
                 ObjectKind::Sequence => Kind::Sequence,
                 ObjectKind::Schema => Kind::Schema,
                 ObjectKind::Type => Kind::Type,
+                ObjectKind::LargeObject => {
+                    ctx.require_version(POSTGRES_18, "a default privilege on large objects")?;
+                    Kind::LargeObject
+                }
                 _ => Kind::Routine,
             };
             for schema in if schemas.is_empty() { vec![0] } else { oids(ctx, schemas)? } {
                 for owner in owners {
-                    let owner = ctx.require_member(ctx.role(owner)?)?;
+                    let owner =
+                        ctx.require_privileges_of(owner).or_else(|_| ctx.require_member(ctx.role(owner)?))?;
                     let grants = match defaults(ctx, kind, owner, schema) {
                         Some(grants) => grants,
                         None => Grants {
@@ -228,6 +244,14 @@ pub(super) fn changed(
     mut grants: Grants,
 ) -> Result<Option<Grants>, Error> {
     let mut changes: BTreeMap<u32, u32> = BTreeMap::new();
+    let names_maintain = grant.what.iter().any(|(name, _)| privilege(name) == Some(MAINTAIN));
+    if names_maintain {
+        ctx.require_version(POSTGRES_18, "the privilege MAINTAIN")?;
+    }
+    // GRANT ALL gives others no privilege that the session is not shown.
+    let shows_maintain =
+        ctx.session_settings.dialect() == Dialect::Postgres18 && ctx.store().has_version(POSTGRES_18);
+    let withheld = if names_maintain || shows_maintain { 0 } else { MAINTAIN };
     for (name, columns) in &grant.what {
         let all = if columns.is_empty() { grants.kind.all() } else { bits("arwx") };
         let privileges = privilege(name)
@@ -263,8 +287,10 @@ pub(super) fn changed(
         for role in roles {
             if grant.revoke {
                 acl.revoke([*role, privileges & !options, privileges, grantor])
+            } else if (*role, grantor) == (grants.owner, OWNER) && grants.defaults_in.unwrap_or(0) == 0 {
+                acl.add([*role, privileges, options & !withheld, grantor])
             } else {
-                acl.add([*role, privileges, options, grantor])
+                acl.add([*role, privileges & !withheld, options & !withheld, grantor])
             }
         }
         grants.acls.insert(column, acl);

@@ -9,12 +9,13 @@ mod checks;
 mod grants;
 pub(crate) mod kafka_resources;
 pub(crate) mod large_objects;
+mod memberships;
 pub mod policies;
 mod roles;
 
-use isochrone_base::version::CATALOG;
+use isochrone_base::version::{CATALOG, POSTGRES_18};
 use isochrone_catalog::permissions;
-use isochrone_catalog::roles::PUBLIC;
+use isochrone_catalog::roles::{PUBLIC, is_recent};
 use isochrone_syntax::ast::{Access, Role};
 use isochrone_types::Error;
 
@@ -29,17 +30,25 @@ pub use roles::{forget_database, put as put_role};
 pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<(), Error> {
     ctx.begin().await?;
     match statement {
-        Access::CreateRole(name, options) => roles::create(ctx, name, options).await,
-        Access::AlterRole(role, options) => roles::alter(ctx, ctx.role(role)?, options),
+        Access::CreateRole(name, options) => {
+            let rules = memberships::rules(ctx).await?;
+            roles::create(ctx, rules, name, options).await
+        }
+        Access::AlterRole(role, options) => {
+            let rules = memberships::rules(ctx).await?;
+            roles::alter(ctx, rules, ctx.role(role)?, options)
+        }
         Access::AlterGroup { group, add, members } => {
-            roles::change_members(ctx, ctx.role(group)?, members, *add, false)
+            let rules = memberships::rules(ctx).await?;
+            memberships::alter_group(ctx, rules, group, members, *add)
         }
         Access::DropRoles { roles, if_exists } => {
             ctx.names().require_attribute("createrole", "drop role")?;
+            let rules = memberships::rules(ctx).await?;
             for role in roles {
                 match ctx.role(role) {
                     Ok(oid) => {
-                        roles::remove(ctx, oid)?;
+                        roles::remove(ctx, rules, oid)?;
                         kafka_resources::check_unused(ctx, oid).await?;
                         large_objects::check_unused(ctx, oid).await?
                     }
@@ -58,8 +67,14 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
             )
             .await
         }
-        Access::Comment(role, text) => roles::comment(ctx, ctx.role(role)?, text.as_deref()),
-        Access::Membership(grant) => roles::grant(ctx, grant),
+        Access::Comment(role, text) => {
+            let rules = memberships::rules(ctx).await?;
+            roles::comment(ctx, rules, ctx.role(role)?, text.as_deref())
+        }
+        Access::Membership(grant) => {
+            let rules = memberships::rules(ctx).await?;
+            memberships::grant(ctx, rules, grant)
+        }
         Access::Privileges(grant, objects) => grants::grant(ctx, grant, objects).await,
         Access::Reassign(from, to) => {
             for from in from {
@@ -74,6 +89,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, statement: &Access) -> Result<
             let roles =
                 roles.iter().map(|role| ctx.require_privileges_of(role)).collect::<Result<Vec<_>, _>>()?;
             for role in &roles {
+                memberships::revoke_granted_by(ctx, *role)?;
                 policies::forget_role(ctx, *role).await?;
                 kafka_resources::disown(ctx, *role, None).await?;
                 large_objects::disown(ctx, *role, None).await?;
@@ -89,10 +105,13 @@ impl DdlContext<'_> {
         self.settings.interrupt.check()?;
         let (root, [session, current]) = (self.root(), self.query.roles);
         let oid = match role {
-            Role::Named(name) => return root.roles.oid(name, self.query.alias.as_deref()),
+            Role::Named(name) => root.roles.oid(name, self.query.alias.as_deref())?,
             Role::Current => current,
             Role::Session => session,
         };
+        if is_recent(oid) {
+            self.require_version(POSTGRES_18, "a predefined role of PostgreSQL 16 to 18")?;
+        }
         root.roles
             .0
             .contains_key(&oid)

@@ -1,14 +1,15 @@
-//! CREATE, ALTER and DROP ROLE, memberships, and defaults of settings for roles and databases.
+//! CREATE, ALTER and DROP ROLE, and defaults of settings for roles and databases.
 
 use std::mem::discriminant;
 use std::sync::Arc;
 
 use isochrone_auth::password;
 use isochrone_base::range::prefix_end;
-use isochrone_base::version::{GUARDS, ROLE_COMMENTS, SEQUENCES};
+use isochrone_base::version::{GUARDS, POSTGRES_18, ROLE_COMMENTS, SEQUENCES};
+use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::oids::FIRST_USER_OID;
-use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC, RoleDescriptor, SUPERUSER};
+use isochrone_catalog::roles::{Membership, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{codec, etcd};
@@ -16,12 +17,13 @@ use isochrone_catalog::{roles, store};
 use isochrone_gateway::defaults;
 use isochrone_gateway::defaults::Change;
 use isochrone_kv::{Isolation, Lock};
-use isochrone_syntax::ast::{EtcdKeys, Grant, Role, RoleOption, SettingChange};
+use isochrone_syntax::ast::{EtcdKeys, MembershipOptions, Role, RoleOption, SettingChange};
 use isochrone_types::output::Notice;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState, Type, text};
 
 use super::check_version;
+use super::memberships::{self, Members};
 use crate::concurrency::footprint::{Class, Target};
 use crate::{DdlContext, check_distinct};
 
@@ -29,7 +31,7 @@ use crate::{DdlContext, check_distinct};
 const ROLES_MAX: usize = 10_000;
 const ROLE_BYTES_MAX: usize = 64 << 10;
 
-fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
+pub(super) fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
     ctx.root()
         .roles
         .0
@@ -42,6 +44,9 @@ fn get(ctx: &DdlContext<'_>, oid: u32) -> Result<RoleDescriptor, Error> {
 pub fn put(ctx: &mut DdlContext<'_>, oid: u32, role: Option<RoleDescriptor>) -> Result<(), Error> {
     check_version(ctx)?;
     ctx.settings.interrupt.check()?;
+    if role.iter().flat_map(|role| role.member_of.values()).any(Membership::is_recent) {
+        ctx.require_version(POSTGRES_18, "a membership with the option INHERIT or SET")?;
+    }
     let row = role.as_ref().map(codec::encode_role);
     if row.as_ref().is_some_and(|row| row.len() > ROLE_BYTES_MAX) {
         return Err(Error::new(
@@ -93,6 +98,7 @@ fn is_in_use(ctx: &DdlContext<'_>, oid: u32) -> Result<bool, Error> {
 
 pub(super) async fn create(
     ctx: &mut DdlContext<'_>,
+    rules: Dialect,
     name: &str,
     options: &[RoleOption],
 ) -> Result<(), Error> {
@@ -106,10 +112,18 @@ pub(super) async fn create(
     }
     let oid = store::new_oid(ctx.store()).await?;
     put(ctx, oid, Some(RoleDescriptor::new(oid, name)))?;
-    alter(ctx, oid, options)
+    if rules == Dialect::Postgres18 && !ctx.names().is_superuser() {
+        memberships::grant_to_creator(ctx, oid)?;
+    }
+    alter(ctx, rules, oid, options)
 }
 
-pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) -> Result<(), Error> {
+pub(super) fn alter(
+    ctx: &mut DdlContext<'_>,
+    rules: Dialect,
+    oid: u32,
+    options: &[RoleOption],
+) -> Result<(), Error> {
     let (mut role, mut memberships) = (get(ctx, oid)?, Vec::new());
     check_unreserved(&role.name)?;
     check_distinct(options.iter().filter(|option| !matches!(option, RoleOption::Etcd(..))).map(|option| {
@@ -119,7 +133,7 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
             _ => (discriminant(option), 0),
         }
     }))?;
-    ctx.require_role_options(oid, options)?;
+    ctx.require_role_options(rules, oid, options)?;
     for option in options {
         match option {
             RoleOption::Attribute(at, on) => role.attributes[*at] = *on,
@@ -186,13 +200,22 @@ pub(super) fn alter(ctx: &mut DdlContext<'_>, oid: u32, options: &[RoleOption]) 
         }
     }
     put(ctx, oid, Some(role))?;
-    memberships.into_iter().try_for_each(|(group, member, admin)| join(ctx, group, member, admin))
+    for (group, member, admin) in memberships {
+        let options = MembershipOptions { admin: admin.then_some(true), ..MembershipOptions::default() };
+        Members::of(ctx, rules, group, None)?.add(ctx, member, options)?;
+    }
+    Ok(())
 }
 
 /// COMMENT ON ROLE.
-pub(super) fn comment(ctx: &mut DdlContext<'_>, oid: u32, text: Option<&str>) -> Result<(), Error> {
+pub(super) fn comment(
+    ctx: &mut DdlContext<'_>,
+    rules: Dialect,
+    oid: u32,
+    text: Option<&str>,
+) -> Result<(), Error> {
     ctx.require_version(ROLE_COMMENTS, "COMMENT ON ROLE")?;
-    ctx.require_role_admin(oid)?;
+    ctx.require_role_admin(rules, oid)?;
     let role = RoleDescriptor { comment: text.unwrap_or_default().to_owned(), ..get(ctx, oid)? };
     put(ctx, oid, Some(role))
 }
@@ -219,65 +242,13 @@ fn etcd_keys(ctx: &DdlContext<'_>, keys: &EtcdKeys) -> Result<roles::Keys, Error
     Ok(keys)
 }
 
-fn join(ctx: &mut DdlContext<'_>, group: u32, member: u32, admin: bool) -> Result<(), Error> {
-    ctx.require_group_admin(group)?;
-    if [group, member].contains(&DATABASE_OWNER) {
-        return Err(Error::unsupported("a membership of or in pg_database_owner"));
-    }
-    let mut role = get(ctx, member)?;
-    if ctx.root().roles.memberships(group, false).contains(&member) {
-        return Err(Error::new(
-            SqlState::INVALID_GRANT_OPERATION,
-            format!("role \"{}\" is a member of role \"{}\"", get(ctx, group)?.name, role.name),
-        ));
-    }
-    *role.member_of.entry(group).or_default() |= admin;
-    put(ctx, member, Some(role))
-}
-
-pub(super) fn grant(ctx: &mut DdlContext<'_>, grant: &Grant) -> Result<(), Error> {
-    if let Some(grantor) = grant.by.as_ref().filter(|_| !grant.revoke && !ctx.names().is_superuser())
-        && ctx.role(grantor)? != ctx.role(&Role::Current)?
-    {
-        ctx.names().require_attribute("superuser", "name another grantor")?;
-    }
-    for (group, columns) in &grant.what {
-        if !columns.is_empty() {
-            return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, "a role takes no list of columns"));
-        }
-        let group = ctx.role(&Role::Named(group.clone()))?;
-        change_members(ctx, group, &grant.grantees, !grant.revoke, grant.option)?;
-    }
-    Ok(())
-}
-
-/// Adds or removes members. With `admin` they get the ADMIN OPTION too, or lose only that.
-pub(super) fn change_members(
-    ctx: &mut DdlContext<'_>,
-    group: u32,
-    members: &[Role],
-    add: bool,
-    admin: bool,
-) -> Result<(), Error> {
-    ctx.require_group_admin(group)?;
-    for member in members {
-        let mut role = get(ctx, ctx.role(member)?)?;
-        if add {
-            join(ctx, group, role.oid, admin)?;
-        } else if role.member_of.remove(&group).is_some() {
-            role.member_of.extend(admin.then_some((group, false)));
-            put(ctx, role.oid, Some(role))?;
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
-    ctx.require_role_admin(oid)?;
+pub(super) fn remove(ctx: &mut DdlContext<'_>, rules: Dialect, oid: u32) -> Result<(), Error> {
+    ctx.require_role_admin(rules, oid)?;
     if is_in_use(ctx, oid)? {
         return Err(Error::new(SqlState::OBJECT_IN_USE, "current user cannot be dropped"));
     }
     if oid < FIRST_USER_OID
+        || ctx.root().roles.granted_by(oid).any(|(_, member)| member != oid)
         || ctx
             .root()
             .everywhere()
@@ -306,7 +277,10 @@ pub(crate) async fn set(
         (PUBLIC, 0) => names.require_attribute("superuser", "alter settings globally")?,
         (PUBLIC, _) => names.require_owner(database, Kind::Database)?,
         _ if oid == names.role => {}
-        _ => ctx.require_role_admin(oid)?,
+        _ => {
+            let rules = memberships::rules(ctx).await?;
+            ctx.require_role_admin(rules, oid)?
+        }
     }
     match change {
         Change::Set(name, _) | Change::Reset(name) => names.require_setting(name)?,

@@ -263,7 +263,13 @@ impl Tracer<'_> {
             Item::Database(_) | Item::Schema(_) => {}
             Item::Role(role) => {
                 let databases = role.settings.keys().map(|(database, _)| database);
-                role.member_of.keys().chain(databases).for_each(|oid| self.use_in_cluster(*oid));
+                let grantors = role.member_of.values().flat_map(|grants| grants.0.keys());
+                let grantors = grantors.filter(|grantor| ![SUPERUSER, role.oid].contains(*grantor));
+                role.member_of
+                    .keys()
+                    .chain(grantors)
+                    .chain(databases)
+                    .for_each(|oid| self.use_in_cluster(*oid));
             }
             Item::Extension(extension) => self.use_schema(&extension.schema),
             Item::Table(table) => {

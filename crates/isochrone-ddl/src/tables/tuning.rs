@@ -67,7 +67,7 @@ pub(crate) async fn cluster_table(
     name: &Name,
     index: Option<&str>,
 ) -> Result<(), Error> {
-    ctx.begin_on(name).await?;
+    ctx.begin_with(name, crate::access::Need::Maintain).await?;
     let table = ctx.lock_named(name, Mode::AccessExclusive).await?;
     let marked = table.named_indexes().find(|index| index.clustered).map(|index| index.name.as_str());
     let Some(index) = index.or(marked) else {

@@ -118,8 +118,7 @@ impl<'a> Call<'a> {
             "lo_creat" | "lo_create" | "lo_from_bytea" => {
                 self.check_writable()?;
                 let wanted = if self.name == "lo_creat" { 0 } else { oid };
-                let header =
-                    objects.create(&**self.names.db.store(), self.txn, wanted, self.names.role).await?;
+                let header = objects.create(&**self.names.db.store(), self.txn, wanted, &self.names).await?;
                 let oid = header.grants.oid;
                 objects.write(self.txn, header, 0, bytes).await.map(|()| Datum::Oid(oid))
             }

@@ -47,6 +47,10 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         WaitingCall::LargeObject(name) => {
             return Box::pin(crate::functions::large_objects::call(name, &args, x)).await;
         }
+        WaitingCall::LargeObjectPrivilege => {
+            return Box::pin(crate::functions::privileges::on_large_object(&args, x)).await;
+        }
+        WaitingCall::Acl => return Box::pin(crate::functions::privileges::acl(&args, x)).await,
         WaitingCall::Size(name) => return Box::pin(crate::functions::size::call(name, &args, x)).await,
         WaitingCall::LeaderOf => return Box::pin(crate::functions::leader::call(&args, x)).await,
         WaitingCall::Backend(call) => {

@@ -28,6 +28,8 @@ pub(crate) enum Request {
     Signal { pid: i32, started: i64, signal: Signal },
     /// A client's cancel request. Answer: the pid, if the secret is right.
     Cancel { pid: i32, secret: u32 },
+    /// Since version 4. The same with a secret of another length.
+    LongCancel { pid: i32, secret: Vec<u8> },
     /// Table and advisory locks. Answer: [`Lock`]s.
     Locks,
     /// The waits for those, of all sessions or of one. Answer: one [`Report`].
@@ -56,6 +58,7 @@ impl Request {
             Request::Sessions { of } => (32_u8, *of).put(&mut out),
             Request::Signal { pid, started, signal } => (33_u8, (*pid, (*started, *signal))).put(&mut out),
             Request::Cancel { pid, secret } => (34_u8, (*pid, *secret)).put(&mut out),
+            Request::LongCancel { pid, secret } => (47_u8, (*pid, secret.clone())).put(&mut out),
             Request::Locks => out.push(35),
             Request::Reservations => out.push(41),
             Request::Usage(Question::Statements) => out.extend([40, 0]),
@@ -78,6 +81,7 @@ impl Request {
                 32 => Request::Sessions { of: get(r)? },
                 33 => Request::Signal { pid: get(r)?, started: get(r)?, signal: get(r)? },
                 34 => Request::Cancel { pid: get(r)?, secret: get(r)? },
+                47 => Request::LongCancel { pid: get(r)?, secret: get(r)? },
                 35 => Request::Locks,
                 36 => Request::Waits { of: get(r)? },
                 37 => Request::Wake { sessions: get(r)? },
@@ -302,6 +306,7 @@ mod tests {
             Request::Sessions { of: None },
             Request::Signal { pid: 2_000_001, started: -5, signal: Signal::Terminate },
             Request::Cancel { pid: -1, secret: u32::MAX },
+            Request::LongCancel { pid: 7, secret: vec![255; 32] },
             Request::Locks,
             Request::Reservations,
             Request::Waits { of: Some(7) },

@@ -29,7 +29,11 @@ async fn login_and_negotiation() {
 
     let mut c = Client::connect(server.addr).await;
     let newer = startup((3 << 16) | 2, &[("user", "root"), ("database", "isochrone"), ("_pq_.x", "1")]);
-    assert_eq!(c.ask(&newer).await[..2], ["v 196608 _pq_.x ", "R 0"]);
+    assert_eq!(c.ask(&newer).await[..2], ["v 196610 _pq_.x ", "R 0"]);
+    for (minor, first) in [(2, "R 0"), (3, "v 196610"), (9_999, "v 196610")] {
+        let login = startup((3 << 16) | minor, &[("user", "root"), ("database", "isochrone")]);
+        assert_eq!(Client::connect(server.addr).await.ask(&login).await[0].trim_end(), first);
+    }
 
     let mut c = Client::connect(server.addr).await;
     assert_eq!(c.login("other").await[0], "R 0", "the backend says which databases there are");
@@ -276,6 +280,26 @@ async fn cancel_needs_the_key() {
             assert_eq!(lines, ["E ERROR 57014 canceling statement due to user request", "Z I"]);
         }
     }
+}
+
+#[tokio::test]
+async fn protocol_3_2_has_a_longer_key() {
+    let server = start(Config::default()).await;
+    let mut c = Client::connect(server.addr).await;
+    c.send(&startup((3 << 16) | 2, &[("user", "root"), ("database", "isochrone")])).await;
+    let key = loop {
+        if let (b'K', key) = c.message().await.unwrap() {
+            break key;
+        }
+    };
+    assert_eq!(key.len(), 4 + 32);
+    c.until_ready().await;
+    c.send(&query("wait")).await;
+    server.world.waiting.notified().await;
+    let mut other = Client::connect(server.addr).await;
+    other.send(&[&[0, 0, 0, 44, 4, 210, 22, 46], &key[..]].concat()).await;
+    assert_eq!(other.line().await, "closed");
+    assert_eq!(c.until_ready().await, ["E ERROR 57014 canceling statement due to user request", "Z I"]);
 }
 
 #[tokio::test]

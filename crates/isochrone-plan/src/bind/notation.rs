@@ -17,13 +17,22 @@ pub(crate) enum Notation {
     Field,
     Call,
     Cast,
+    /// `system_user` without parentheses, which is not a reserved word here.
+    SystemUser,
 }
+
+const SYSTEM_USER: &str = "system_user";
 
 impl Notation {
     /// The expression in its usual notation.
     pub fn usual(self, written: &ExprKind) -> Option<ExprKind> {
         Some(match (self, written) {
             (Notation::Call, ExprKind::Column(parts)) => ExprKind::Call(Box::new(as_call(parts)?)),
+            (Notation::SystemUser, ExprKind::Column(parts)) => {
+                let name = Name::qualified(ast::PG_CATALOG, SYSTEM_USER);
+                let name = ast::ObjectName::at(name, parts.last()?.span);
+                ExprKind::Call(Box::new(ast::Call::new(name, Vec::new())))
+            }
             (Notation::Field, ExprKind::Call(call)) => {
                 let field = ast::Step::Field(ast::Ident::new(&*call.name.name));
                 ExprKind::Indirection(Box::new(operand(call)?.clone()), vec![field])
@@ -71,8 +80,15 @@ impl Binder<'_> {
         self.field(row.clone(), name).map(Some)
     }
 
-    /// The call of a user's function that the name of a missing column stands for.
+    /// The call that the name of a missing column stands for: SYSTEM_USER, or a user's function.
     pub(super) fn column_as_call(&mut self, parts: &[ast::Ident]) -> Result<Option<Expr>, Error> {
+        if let [name] = parts
+            && name.value == SYSTEM_USER
+        {
+            self.check_function_version(SYSTEM_USER, &[])?;
+            self.note_notation(name.span, Notation::SystemUser);
+            return self.call(SYSTEM_USER, Vec::new()).map(Some);
+        }
         let is_meant = |call: &ast::Call| !self.is_earlier_text() && !self.routines_for(call).is_empty();
         let Some(call) = as_call(parts).filter(is_meant) else { return Ok(None) };
         match self.callee(&call) {

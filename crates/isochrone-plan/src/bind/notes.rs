@@ -19,13 +19,16 @@ use super::{Binder, ColumnOrigin, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
 
 /// The functions that nodes of cluster version 3 lack, apart from those that `isochrone_types` has.
-const RECENT_SESSION_FUNCTIONS: [&str; 7] = [
+const RECENT_SESSION_FUNCTIONS: [&str; 10] = [
+    "has_largeobject_privilege",
     "jsonb_populate_record_valid",
     "pg_available_extensions",
     "pg_basetype",
+    "pg_get_acl",
     "pg_get_sequence_data",
     "pg_input_error_info",
     "pg_input_is_valid",
+    "system_user",
     "to_regtypemod",
 ];
 

@@ -51,6 +51,12 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
         ("pg_total_relation_size", 1) => size("pg_total_relation_size", &[Type::Regclass]),
         ("pg_database_size", 1) => size("pg_database_size", &[Type::Name]),
         ("pg_tablespace_size", 1) => size("pg_tablespace_size", &[Type::Name]),
+        ("pg_get_acl", 3) => {
+            (WaitingCall::Acl, &[Type::Oid, Type::Oid, Type::Int4], Type::Array(&Type::Text))
+        }
+        ("has_largeobject_privilege", 2 | 3) => {
+            (WaitingCall::LargeObjectPrivilege, &[Type::Name, Type::Oid, Type::Text][3 - args..], Type::Bool)
+        }
         ("pg_sleep", 1) => (WaitingCall::Sleep, &[Type::Float8], Type::Void),
         ("pg_sleep_for", 1) => (WaitingCall::Sleep, &[Type::Interval(None)], Type::Void),
         ("pg_sleep_until", 1) => (WaitingCall::Sleep, &[Type::Timestamptz(None)], Type::Void),
@@ -131,10 +137,13 @@ impl Binder<'_> {
         for value in args.iter_mut().skip(1).filter(|_| call == WaitingCall::LeaderOf) {
             *value = self.cast_to(value.clone(), Type::Text, CastContext::Explicit)?;
         }
-        // A database or a tablespace is given by its name or its oid.
-        let by_oid = types == [Type::Name] && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
-        let types = match name {
+        // A database, a tablespace or a role is given by its name or its oid.
+        let by_oid = types.first() == Some(&Type::Name)
+            && (types.len() == 1 || call == WaitingCall::LargeObjectPrivilege)
+            && !can_cast(&args[0].ty, &Type::Name, CastContext::Implicit);
+        let types: &[Type] = match name {
             "pg_logical_emit_message" if args[2].ty == Type::Bytea => &[Type::Bool, Type::Text, Type::Bytea],
+            "has_largeobject_privilege" if by_oid => &[Type::Oid, Type::Oid, Type::Text],
             _ if by_oid => &[Type::Oid][..],
             _ => types,
         };

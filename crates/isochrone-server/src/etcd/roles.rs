@@ -91,7 +91,15 @@ fn set(role: &str, name: &str, value: Option<&str>) -> Access {
 /// GRANT or REVOKE.
 fn membership(user: &RoleDescriptor, role: &str, is_member: bool) -> Access {
     let (what, grantees) = (vec![(role.into(), Vec::new())], vec![Role::Named(user.name.clone())]);
-    Access::Membership(Grant { revoke: !is_member, option: false, what, grantees, by: None, cascade: false })
+    Access::Membership(Grant {
+        revoke: !is_member,
+        option: false,
+        membership: Default::default(),
+        what,
+        grantees,
+        by: None,
+        cascade: false,
+    })
 }
 
 struct Directory<'a>(&'a Roles);

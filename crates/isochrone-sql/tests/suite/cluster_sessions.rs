@@ -75,7 +75,7 @@ async fn signals_reach_another_gateway() {
     let cluster = Cluster::new();
     let (mut here, far) = (cluster.client(0).await, cluster.client(1).await);
     let pid = far.session.pid();
-    far.session.activity().set_cancel_secret(77);
+    far.session.activity().set_cancel_secret(&[77; 4]);
 
     let sleeping = start(far, "select pg_sleep(100)").await;
     assert_eq!(here.rows(&format!("select pg_cancel_backend({pid})")).await, ["t"]);
@@ -84,11 +84,20 @@ async fn signals_reach_another_gateway() {
 
     let sleeping = start(far, "select pg_sleep(100)").await;
     let db = &cluster.gateways[2];
-    assert!(!forward_cancel(db, pid, 78).await && !forward_cancel(db, pid + 1, 77).await);
-    assert!(!forward_cancel(db, here.session.pid(), 0).await, "a session without a secret");
+    assert!(!forward_cancel(db, pid, &[78; 4]).await && !forward_cancel(db, pid + 1, &[77; 4]).await);
+    assert!(!forward_cancel(db, here.session.pid(), &[0; 4]).await, "a session without a secret");
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!sleeping.is_finished());
-    assert!(forward_cancel(db, pid, 77).await);
+    assert!(forward_cancel(db, pid, &[77; 4]).await);
+    let (far, out) = sleeping.await.unwrap();
+    assert!(out.contains("ERROR 57014"), "{out}");
+
+    far.session.activity().set_cancel_secret(&[77; 32]);
+    let sleeping = start(far, "select pg_sleep(100)").await;
+    for wrong in [&[77; 4][..], &[77; 33], &[78; 32]] {
+        assert!(!forward_cancel(db, pid, wrong).await);
+    }
+    assert!(forward_cancel(db, pid, &[77; 32]).await);
     let (far, out) = sleeping.await.unwrap();
     assert!(out.contains("ERROR 57014"), "{out}");
 

@@ -36,6 +36,7 @@ mod layouts;
 mod leader_of;
 mod loads;
 mod locks;
+mod memberships;
 mod memory;
 mod migrations;
 mod names;

@@ -114,8 +114,8 @@ fn abbreviations(_: &[Datum], c: &EvalContext<'_>) -> Result<SetRows> {
 
 /// The privileges in the items of an access list: `grantee=arw*/grantor`.
 fn privileges(a: &[Datum], _: &EvalContext<'_>) -> Result<SetRows> {
-    const LETTERS: &str = "arwdDxtXUCTcsA";
-    const WORDS: &str = "INSERT,SELECT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER,EXECUTE,USAGE,CREATE,TEMPORARY,CONNECT,SET,ALTER SYSTEM";
+    const LETTERS: &str = "arwdDxtXUCTcsAm";
+    const WORDS: &str = "INSERT,SELECT,UPDATE,DELETE,TRUNCATE,REFERENCES,TRIGGER,EXECUTE,USAGE,CREATE,TEMPORARY,CONNECT,SET,ALTER SYSTEM,MAINTAIN";
     let (list, mut items, mut waiting) = (a[0].clone(), 0.., Vec::new());
     Ok(Box::new(move |out, c| {
         while waiting.is_empty() {

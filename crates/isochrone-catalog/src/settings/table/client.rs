@@ -77,6 +77,8 @@ const SHARED_LIBRARY_PRELOADING: &[Setting] = &[
 ];
 
 const STATEMENT_BEHAVIOR: &[Setting] = &[
+    string("createrole_self_grant", "", "The options with which a role is granted to its creator.")
+        .check(checks::self_grant),
     choice("bytea_output", "hex", &["escape", "hex"], "The text form of bytea values."),
     boolean("check_function_bodies", "on", "Whether a routine's body is checked when it is created."),
     choice(

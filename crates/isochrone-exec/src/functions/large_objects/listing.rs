@@ -69,7 +69,7 @@ impl Listing {
                 ]),
                 Part::Header => {
                     let grants = Header::decode(value)?.grants;
-                    let acl = names.snapshot.shown_grants(&grants, 0, names.alias.as_deref());
+                    let acl = names.snapshot.shown_grants(&grants, 0, names.alias.as_deref(), names.dialect);
                     row.extend([Datum::Oid(grants.owner), acl.unwrap_or_default()]);
                 }
             }

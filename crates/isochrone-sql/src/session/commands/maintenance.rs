@@ -93,12 +93,12 @@ async fn tables_to_maintain(
     Ok(present.filter(|table| !table.is_partitioned()).collect())
 }
 
-/// Does now what the background job would do, if the role owns the table or the database.
+/// Does now what the background job would do, if the role may vacuum the table.
 async fn maintain_vector_indexes(session: &mut Session, table: &TableDescriptor) -> Result<(), Error> {
     let (catalog, role) = (session.txn.catalog(), session.settings.role());
-    let is_owner = catalog.owns(role, table.oid) || catalog.owns(role, catalog.database);
+    let is_allowed = catalog.vacuums(role, table.oid);
     for index in &table.indexes {
-        if is_owner
+        if is_allowed
             && index.state == IndexState::Public
             && let Some(target) = Target::of(catalog.database, table, index)
         {

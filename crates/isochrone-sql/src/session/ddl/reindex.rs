@@ -57,7 +57,9 @@ pub(crate) async fn run(session: &mut Session, statement: &Reindex, alone: bool)
     } else if is_catalog && !concurrently {
         let message = format!("must be owner of table {}", statement.name.name);
         return names
-            .is_superuser()
+            .snapshot
+            .roles
+            .has_privileges_of(names.role, isochrone_catalog::roles::MAINTAIN)
             .then_some(())
             .ok_or_else(|| Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
@@ -116,7 +118,7 @@ fn report_reindexed(
     Ok(())
 }
 
-/// Oids of the tables that it means. 42501 unless the current role owns them all.
+/// Oids of the tables that it means. 42501 unless the current role may maintain them all.
 fn tables_to_reindex(names: &Names, statement: &Reindex) -> Result<Vec<u32>, Error> {
     let name = &statement.name.name;
     let wrong = |what| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not {what}"));
@@ -146,6 +148,6 @@ fn tables_to_reindex(names: &Names, statement: &Reindex) -> Result<Vec<u32>, Err
         }
         _ => stored().map(oid).collect(),
     };
-    tables.iter().try_for_each(|oid| names.require_owner(*oid, Kind::Table))?;
+    tables.iter().try_for_each(|oid| names.require_maintain(*oid))?;
     Ok(tables.into_iter().flat_map(|table| names.snapshot.leaves(table)).map(oid).collect())
 }

@@ -31,11 +31,9 @@ pub(crate) async fn analyze_tables(
 ) -> Result<(), Error> {
     statistics::count_nodes(&session.ctx.db).await;
     for table in tables {
-        if ![table.oid, session.ctx.database.oid]
-            .iter()
-            .any(|oid| session.txn.catalog().owns(session.settings.role(), *oid))
-        {
-            let message = format!("skipping \"{}\": only its owner can analyze it", table.name);
+        if !session.txn.catalog().vacuums(session.settings.role(), table.oid) {
+            let message =
+                format!("skipping \"{}\": only its owner or a role with MAINTAIN can analyze it", table.name);
             session.warn(SqlState::WARNING, &message);
             continue;
         }

@@ -35,9 +35,9 @@ pub(crate) struct LockRequest {
 /// Their descendants follow, unless `only`, and need no privilege.
 fn targets(names: &Names, name: &Name, only: bool, mode: Mode) -> Result<Vec<u32>, Error> {
     let privileges = match mode {
-        Mode::AccessShare => "r",
-        Mode::RowExclusive => "awdD",
-        _ => "wdD",
+        Mode::AccessShare => "rm",
+        Mode::RowExclusive => "awdDm",
+        _ => "wdDm",
     };
     let (catalog, oid) = (&names.snapshot, names.get(name)?.oid());
     names.require(oid, Kind::Table, privileges)?;
@@ -112,7 +112,7 @@ impl Transaction {
         self.locks.released(&self.ctx.db).await;
     }
 
-    /// VACUUM and ANALYZE lock a table if the role owns it. Outside an explicit transaction they only wait.
+    /// VACUUM and ANALYZE lock a table if the role may. Outside an explicit transaction they only wait.
     pub async fn lock_for_maintenance(
         &mut self,
         settings: &Settings,
@@ -120,9 +120,7 @@ impl Transaction {
         nowait: bool,
     ) -> Result<(), Error> {
         let (known, mark) = (self.names(settings), self.locks.mark());
-        let is_owned =
-            [table, known.snapshot.database].iter().any(|oid| known.snapshot.owns(known.role, *oid));
-        if is_owned && self.ctx.db.store().has_version(CONCURRENCY) {
+        if known.snapshot.vacuums(known.role, table) && self.ctx.db.store().has_version(CONCURRENCY) {
             self.lock_one(settings, &known, table, &LockRequest { mode: Mode::ShareUpdateExclusive, nowait })
                 .await?;
         }

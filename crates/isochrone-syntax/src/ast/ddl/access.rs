@@ -91,12 +91,22 @@ pub enum RoleOption {
     Name(String),
 }
 
+/// The options of a membership that a statement names.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct MembershipOptions {
+    pub admin: Option<bool>,
+    pub inherit: Option<bool>,
+    pub set: Option<bool>,
+}
+
 /// What GRANT and REVOKE have in common.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Grant {
     pub revoke: bool,
-    /// The GRANT OPTION of privileges, or the ADMIN OPTION of roles.
+    /// The GRANT OPTION of privileges.
     pub option: bool,
+    /// The options of roles. The one that REVOKE .. OPTION FOR names is false.
+    pub membership: MembershipOptions,
     /// Privileges or roles, each with its columns. ALL PRIVILEGES is `all`.
     pub what: Vec<(String, Vec<String>)>,
     pub grantees: Vec<Role>,

@@ -3,8 +3,8 @@
 use isochrone_types::{Error, SqlState};
 
 use crate::ast::{
-    Access, Ddl, EtcdKeys, Grant, GrantObjects, KEY_ACCESS, ObjectKind, PolicyCommand, PolicyDefinition,
-    ROLE_ATTRIBUTES, Role, RoleOption,
+    Access, Ddl, EtcdKeys, Grant, GrantObjects, KEY_ACCESS, MembershipOptions, ObjectKind, PolicyCommand,
+    PolicyDefinition, ROLE_ATTRIBUTES, Role, RoleOption,
 };
 use crate::keywords::Category;
 use crate::name::Name;
@@ -181,7 +181,12 @@ impl Parser<'_> {
     /// GRANT or REVOKE. It is one of roles if the rule finds no objects.
     fn grant(&mut self, objects: impl FnOnce(&mut Self) -> Result<Option<GrantObjects>>) -> Result<Access> {
         let revoke = self.expect_any(&["grant", "revoke"])? == "revoke";
+        let (start, mut membership) = (self.index(), MembershipOptions::default());
         let mut option = revoke && self.eat_any(&["grant option for", "admin option for"]).is_some();
+        if revoke && !option && self.is_at(1, "option for") {
+            *self.membership_option(&mut membership)? = Some(false);
+            self.expect("option for")?;
+        }
         let what = self.short_list(|p| {
             let name =
                 match p.eat_any(&["all privileges", "all", "select", "references", "create", "alter system"])
@@ -192,25 +197,50 @@ impl Parser<'_> {
             Ok((name, p.optional_words()?))
         })?;
         let objects = objects(self)?;
+        if objects.is_some() && membership != MembershipOptions::default() {
+            self.seek(start);
+            return Err(self.unexpected());
+        }
         self.expect(if revoke { "from" } else { "to" })?;
         let grantees = self.short_list(|p| {
             p.eat("group");
             p.role()
         })?;
-        option |=
-            !revoke && self.eat(if objects.is_some() { "with grant option" } else { "with admin option" });
+        if objects.is_some() {
+            option |= !revoke && self.eat("with grant option");
+        } else if std::mem::take(&mut option) {
+            membership.admin = Some(false);
+        } else if !revoke && self.eat("with") {
+            self.short_list(|p| {
+                let value = p.membership_option(&mut membership)?;
+                *value = Some(p.expect_any(&["option", "true", "false"])? != "false");
+                Ok(())
+            })?;
+        }
         let by = self.after("granted by", Self::role)?;
-        let grant = Grant { revoke, option, what, grantees, by, cascade: revoke && self.cascade() };
+        let grant =
+            Grant { revoke, option, membership, what, grantees, by, cascade: revoke && self.cascade() };
         Ok(match objects {
             Some(objects) => Access::Privileges(grant, objects),
             None => Access::Membership(grant),
         })
     }
 
+    /// The option that the next word names.
+    fn membership_option<'o>(&mut self, options: &'o mut MembershipOptions) -> Result<&'o mut Option<bool>> {
+        let word = self.label()?;
+        match word.value.as_str() {
+            "admin" => Ok(&mut options.admin),
+            "inherit" => Ok(&mut options.inherit),
+            "set" => Ok(&mut options.set),
+            other => Err(self.error_at(format!("unrecognized role option \"{other}\""), word.span)),
+        }
+    }
+
     fn grant_objects(&mut self) -> Result<GrantObjects> {
         use ObjectKind::*;
         if self.eat("all") {
-            if matches!(self.key(), "types" | "schemas") {
+            if matches!(self.key(), "types" | "schemas" | "large") {
                 return Err(self.unexpected());
             }
             let kind = self.expect_choice(&PLURALS)?;

@@ -4,8 +4,8 @@ use std::fmt::{self, Display, Formatter};
 
 use super::clauses::{columns, idents, named, path, spaced};
 use crate::ast::{
-    Access, EtcdKeys, Grant, GrantObjects, KEY_ACCESS, ObjectRef, PolicyCommand, PolicyDefinition,
-    ROLE_ATTRIBUTES, Role, RoleOption,
+    Access, EtcdKeys, Grant, GrantObjects, KEY_ACCESS, MembershipOptions, ObjectRef, PolicyCommand,
+    PolicyDefinition, ROLE_ATTRIBUTES, Role, RoleOption,
 };
 use crate::print::{clause, commas, enclosed, when};
 use crate::spellings::ddl::{PLURALS, POLICY_COMMANDS};
@@ -106,7 +106,14 @@ fn write_grant(f: &mut Formatter, grant: &Grant, objects: Option<&GrantObjects>)
         "all" | "select" | "references" | "create" if objects.is_some() => format!("{name}{}", columns(of)),
         _ => format!("{}{}", quote_ident(name), columns(of)),
     }));
-    let option = grant.option.then_some(if objects.is_some() { "GRANT OPTION" } else { "ADMIN OPTION" });
+    let MembershipOptions { admin, inherit, set } = grant.membership;
+    let options =
+        [("GRANT", grant.option.then_some(true)), ("ADMIN", admin), ("INHERIT", inherit), ("SET", set)];
+    let option = Vec::from_iter(options.into_iter().filter_map(|(name, value)| {
+        Some(format!("{name} {}", if value? || grant.revoke { "OPTION" } else { "FALSE" }))
+    }));
+    let option = (!option.is_empty()).then(|| option.join(", "));
+    let option = option.as_deref();
     let (on, grantees) = (clause(" ON ", objects), commas(&grant.grantees));
     match grant.revoke {
         true => write!(f, "REVOKE {}{what}{on} FROM {grantees}", enclosed("", option, " FOR "))?,

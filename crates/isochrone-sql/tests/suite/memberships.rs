@@ -1,0 +1,121 @@
+//! What PostgreSQL 16 to 18 added to roles and privileges, under both values of `postgres_version`.
+
+use super::*;
+
+const AS_18: &str = "set cluster setting postgres_version = '18'";
+
+async fn login(db: &Arc<Frontend>, user: &str) -> Client {
+    Client::login(db, user, "isochrone").await
+}
+
+async fn is_denied(client: &mut Client, sql: &str) -> bool {
+    client.run(sql).await.contains("ERROR 42501")
+}
+
+#[tokio::test(start_paused = true)]
+async fn grants_as_in_postgresql_18() {
+    for file in ["role_grants", "maintain"] {
+        let db = database();
+        login(&db, "root").await.ok(AS_18).await;
+        let wrong = queries::wrong_answers(&mut login(&db, "root").await, Layout::Plain, file).await;
+        assert!(wrong.is_empty(), "{wrong}");
+    }
+}
+
+#[tokio::test]
+async fn under_15_a_membership_follows_its_member_unless_it_has_options() {
+    let db = database();
+    let mut root = login(&db, "root").await;
+    root.ok("create role top; create role team; create user ann; create table t ()").await;
+    root.ok("grant select on t to team; grant top to team with admin option; grant team to ann").await;
+    let mut ann = login(&db, "ann").await;
+    ann.ok("table t").await;
+    root.ok("alter role ann noinherit").await;
+    assert!(is_denied(&mut ann, "table t").await);
+    root.ok("grant team to ann with inherit true, set false").await;
+    ann.ok("table t").await;
+    assert!(is_denied(&mut ann, "set role team").await);
+    root.ok("alter role ann inherit; revoke inherit option for team from ann").await;
+    for sql in ["table t", "set role top", "grant top to ann", "grant team to ann with set true"] {
+        assert!(is_denied(&mut ann, sql).await, "{sql}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_cluster_decides_what_createrole_means() {
+    let db = database();
+    let mut root = login(&db, "root").await;
+    root.ok("create user boss createrole; create role other; alter role boss set postgres_version = 18")
+        .await;
+    let mut boss = login(&db, "boss").await;
+    boss.ok("alter role other login; create role made createdb; alter role boss set postgres_version = 15")
+        .await;
+    assert_eq!(boss.rows("select pg_has_role('made', 'member')").await, ["f"]);
+    root.ok(AS_18).await;
+    for client in [&mut boss, &mut login(&db, "boss").await] {
+        for sql in ["alter role other password 'x'", "grant other to boss", "drop role made"] {
+            assert!(is_denied(client, sql).await, "{sql}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn under_15_maintain_is_not_shown_and_is_granted_only_by_name() {
+    let db = database();
+    let mut root = login(&db, "root").await;
+    root.ok("create user ann; create user bob; create table t (id int primary key)").await;
+    root.ok("grant all on t to ann; grant maintain on t to bob").await;
+    let shown = "select relacl, (select count(*) from pg_roles where rolname = 'pg_maintain') \
+        from pg_class where relname = 't'";
+    assert_eq!(root.rows(shown).await, ["{root=arwdDxt/root,ann=arwdDxt/root}|0"]);
+    let (mut ann, mut bob) = (login(&db, "ann").await, login(&db, "bob").await);
+    assert!(is_denied(&mut ann, "reindex table t").await && ann.run("analyze t").await.contains("WARNING"));
+    bob.ok("reindex table t").await;
+    assert!(!bob.run("vacuum analyze t").await.contains("WARNING"));
+    root.ok("revoke all on t from bob; grant pg_maintain to ann").await;
+    assert!(is_denied(&mut bob, "reindex table t").await);
+    ann.ok("reindex table t").await;
+    assert!(root.rows(shown).await[0].ends_with("|1"));
+}
+
+#[tokio::test]
+async fn a_column_goes_before_system_user() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (id int); insert into t values (1); create view v as select system_user from t")
+        .await;
+    c.ok("alter table t add system_user text default 'column'").await;
+    assert_eq!(c.rows("select (select system_user from t), (table v), system_user").await, ["column|∅|∅"]);
+}
+
+#[tokio::test]
+async fn no_new_form_is_stored_until_the_upgrade_is_finished() {
+    let store = TestStore::upgrading(1).remove(0);
+    let db = database_on(store.clone());
+    let mut c = login(&db, "root").await;
+    c.ok("create role team; create role ann; create table t (); grant all on t to ann").await;
+    c.ok("grant team to ann with admin true, set true granted by root").await;
+    let stored = [
+        "grant team to ann with inherit true",
+        "revoke set option for team from ann",
+        "grant pg_maintain to ann",
+        "grant select on t to pg_create_subscription",
+        "grant maintain on t to team",
+        "alter default privileges grant select on large objects to ann",
+        "alter role ann set createrole_self_grant = 'set'",
+        "create view a as select system_user",
+        "create view b as select pg_get_acl(0, 0, 0)",
+        "create view c as select has_largeobject_privilege(1, 'select')",
+    ];
+    for statement in stored {
+        assert!(c.run(statement).await.contains("55000"), "{statement}");
+    }
+    store.finish_upgrade();
+    for statement in stored {
+        c.ok(statement).await;
+    }
+    c.ok(AS_18).await;
+    assert_eq!(
+        login(&db, "root").await.rows("select (relacl::text[])[:2] from pg_class where relname = 't'").await,
+        ["{root=arwdDxtm/root,ann=arwdDxt/root}"]
+    );
+}
