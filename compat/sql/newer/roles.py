@@ -19,13 +19,15 @@ def grant(rng: Random) -> str:
     chosen = rng.sample(["ADMIN", "INHERIT", "SET"], rng.randint(1, 3))
     options = ", ".join(f"{each} {rng.choice(['TRUE', 'FALSE', 'OPTION'])}" for each in chosen)
     privilege = rng.choice(["MAINTAIN", "MAINTAIN", "SELECT", "SELECT, MAINTAIN", "ALL"])
+    # Under 15, GRANT ALL keeps the meaning that it has in PostgreSQL 15.
+    version = " -- 18" if privilege == "ALL" else ""
     return rng.choice(
         [f"GRANT {role} TO {member} WITH {options}{rng.choice(['', ' GRANTED BY root'])}"] * 4
         + [
             f"GRANT {role} TO {member}",
             f"REVOKE {role} FROM {member}",
             f"REVOKE {chosen[0]} OPTION FOR {role} FROM {member}",
-            f"GRANT {privilege} ON t, m TO {role}",
+            f"GRANT {privilege} ON t, m TO {role}{version}",
             f"REVOKE {privilege} ON t, m FROM {role}",
             rng.choice([f"GRANT pg_maintain TO {role}", f"REVOKE pg_maintain FROM {role}"]),
         ]
