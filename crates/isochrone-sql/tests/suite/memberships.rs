@@ -90,6 +90,7 @@ async fn a_column_goes_before_system_user() {
 #[tokio::test]
 async fn no_new_form_is_stored_until_the_upgrade_is_finished() {
     let store = TestStore::upgrading(1).remove(0);
+    store.raise_version(3);
     let db = database_on(store.clone());
     let mut c = login(&db, "root").await;
     c.ok("create role team; create role ann; create table t (); grant all on t to ann").await;
