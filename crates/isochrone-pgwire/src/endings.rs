@@ -141,7 +141,7 @@ async fn trial(seed: u64, endings: &mut BTreeMap<String, usize>) {
             // Again and again: the first may come before the statement begins.
             while let Some(ms) = cancel {
                 tokio::time::sleep(Duration::from_millis(1 + ms)).await;
-                assert!(keys.cancel(1, 7));
+                assert!(keys.cancel(1, &[0, 0, 0, 7]));
             }
             std::future::pending::<()>().await;
         };
