@@ -15,15 +15,22 @@ struct List {
     rows: BTreeMap<u32, Vec<&'static str>>,
 }
 
-static LISTS: LazyLock<BTreeMap<&str, List>> = LazyLock::new(|| {
+static LISTS: LazyLock<BTreeMap<&str, List>> = LazyLock::new(|| parse(include_str!("data/builtin.txt")));
+
+/// The functions of PostgreSQL 18 that [`LISTS`] lacks. They are apart because a user's routine goes before them
+/// (ADR 113). A few have the oid of an earlier one.
+static LISTS_18: LazyLock<BTreeMap<&str, List>> =
+    LazyLock::new(|| parse(include_str!("data/builtin_18.txt")));
+
+fn parse(text: &'static str) -> BTreeMap<&'static str, List> {
     let list = |section: &'static str| {
         let mut lines = section.lines().map(|line| line.split('\t').collect::<Vec<_>>());
         let (name, columns) = (lines.next()?[0], lines.next()?);
         let rows = lines.map(|row| (row[0].parse().expect("a row begins with an oid"), row)).collect();
         Some((name, List { columns, rows }))
     };
-    include_str!("data/builtin.txt").split("\n\n").filter_map(list).collect()
-});
+    text.split("\n\n").filter_map(list).collect()
+}
 
 /// A row of the list.
 #[derive(Clone, Copy)]
@@ -62,11 +69,33 @@ pub fn entries(catalog: &str) -> impl Iterator<Item = Entry> + use<> {
     list.rows.values().map(|row| Entry(&list.columns, row))
 }
 
-/// The entry of a catalog with this oid. It may be a function of an extension.
+/// The entries that a catalog has in addition under PostgreSQL 18, ordered by oid.
+pub fn added_entries(catalog: &str) -> impl Iterator<Item = Entry> + use<> {
+    LISTS_18.get(catalog).zip(LISTS.get(catalog)).into_iter().flat_map(|(list, earlier)| {
+        let added = list.rows.iter().filter(|(oid, _)| !earlier.rows.contains_key(oid));
+        added.map(|(_, row)| Entry(&list.columns, row))
+    })
+}
+
+/// The oids of the functions of a name among [`added_entries`].
+pub fn added_functions_named(name: &str) -> Vec<u32> {
+    added_entries("pg_proc").filter(|f| f.text("proname") == name).map(|f| f.oid("oid")).collect()
+}
+
+/// The functions of a name in either version of PostgreSQL.
+pub fn overloads(name: &str) -> impl Iterator<Item = Entry> {
+    let later = &LISTS_18["pg_proc"];
+    let later = later.rows.values().map(|row| Entry(&later.columns, row));
+    let earlier = functions_named(name).iter().filter_map(|oid| entry("pg_proc", *oid));
+    earlier.chain(later.filter(move |f| f.text("proname") == name))
+}
+
+/// The entry of a catalog with this oid. It may be among [`added_entries`], or a function of an extension.
 pub fn entry(catalog: &str, oid: u32) -> Option<Entry> {
-    let list = LISTS.get(catalog)?;
-    let listed = list.rows.get(&oid).map(|row| Entry(&list.columns, row));
-    listed.or_else(|| (catalog == "pg_proc").then(|| extensions::function(oid))?)
+    let find = |list: &'static List| list.rows.get(&oid).map(|row| Entry(&list.columns, row));
+    find(LISTS.get(catalog)?)
+        .or_else(|| find(LISTS_18.get(catalog)?))
+        .or_else(|| (catalog == "pg_proc").then(|| extensions::function(oid))?)
 }
 
 /// The oids of the built-in functions of a name.

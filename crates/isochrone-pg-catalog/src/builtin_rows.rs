@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
 
-use isochrone_catalog::builtin::{Entry, catalogs, entries, entry};
+use isochrone_catalog::builtin::{Entry, added_entries, catalogs, entries, entry};
 use isochrone_types::function::{self, sets};
 use isochrone_types::types::ENUM_OIDS;
 use isochrone_types::{Datum, Type, aggregate, text};
@@ -41,7 +41,7 @@ fn is_callable(s: &Source, f: Entry) -> bool {
         f.text("prokind") == "w"
             || entry("pg_aggregate", f.oid("oid"))
                 .is_some_and(|a| a.text("aggkind") != "n" || args.is_empty())
-            || ["ts_stat", "ts_rewrite"].contains(&name)
+            || ["ts_stat", "ts_rewrite", "jsonb_populate_record_valid"].contains(&name)
             || isochrone_catalog::extensions::BuiltInTrigger::from_oid(f.oid("oid")).is_some()
             || ["nextval", "currval", "setval", "lastval"].contains(&name)
             || ["pg_advisory", "pg_try_advisory", "pg_sleep"].iter().any(|waits| name.starts_with(waits))
@@ -99,8 +99,11 @@ fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
                 "pg_operator" => {
                     (e.oid("oprleft") == 0 || ty("oprleft").is_some())
                         && ty("oprright").is_some_and(|right| {
-                            function::resolve_operator(e.text("oprname"), ty("oprleft").as_ref(), &right)
-                                .is_ok()
+                            let (symbol, left) = (e.text("oprname"), ty("oprleft"));
+                            function::resolve_operator(symbol, left.as_ref(), &right).is_ok()
+                                || left.is_some_and(|left| {
+                                    function::figure_comparison(symbol, left, right).is_some()
+                                })
                         })
                 }
                 "pg_aggregate" => is_offered(s, "pg_proc", e.oid("aggfnoid")),
@@ -123,12 +126,31 @@ fn offered(s: &Source, catalog: &str) -> &'static [Entry] {
     })
 }
 
+/// The same with the functions that only PostgreSQL 18 shows.
+fn offered_by_18(s: &Source, catalog: &str) -> &'static [Entry] {
+    static BY_18: [OnceLock<Vec<Entry>>; 2] = [const { OnceLock::new() }; 2];
+    let (cell, key) = match catalog {
+        "pg_proc" => (&BY_18[0], "oid"),
+        "pg_aggregate" => (&BY_18[1], "aggfnoid"),
+        _ => return offered(s, catalog),
+    };
+    cell.get_or_init(|| {
+        let is_there = |e: &Entry| entry("pg_proc", e.oid(key)).is_some_and(|f| is_callable(s, f));
+        let mut all = offered(s, catalog).to_vec();
+        all.extend(added_entries(catalog).filter(is_there));
+        all.sort_by_key(|e| e.oid(key));
+        all
+    })
+}
+
 /// The built-in rows of the catalog that is read, if it has any.
 pub(crate) fn rows(s: &Source) -> Vec<Vec<Datum>> {
-    let listed = if s.table.is_catalog() && OFFERED.contains_key(s.table.name) {
-        offered(s, s.table.name)
-    } else {
+    let listed = if !s.table.is_catalog() || !OFFERED.contains_key(s.table.name) {
         &[]
+    } else if s.is_postgres_18() {
+        offered_by_18(s, s.table.name)
+    } else {
+        offered(s, s.table.name)
     };
     let Some(oids) = s.only.clone().or_else(|| s.among("oid")).filter(|_| !listed.is_empty()) else {
         return listed.iter().map(|e| row(*e, s)).collect();

@@ -105,6 +105,7 @@ pub fn find(name: &str, args: &[Type], names: &Names, shared: &Arc<SessionShared
             )
         }
         ("pg_is_in_recovery" | "pg_is_wal_replay_paused", 0) => constant(vec![], Bool, Datum::Bool(false)),
+        ("pg_jit_available" | "pg_numa_available", 0) => constant(vec![], Bool, Datum::Bool(false)),
         ("pg_postmaster_start_time" | "pg_conf_load_time", 0) => {
             constant(vec![], Type::Timestamptz(None), Datum::Timestamptz(db.started()))
         }

@@ -107,6 +107,7 @@ fn named(table: &str, name: &str, names: &Names) -> Option<Vec<u32>> {
         }
         "pg_proc" => {
             all.extend(builtin::functions_named(name));
+            all.extend(builtin::added_functions_named(name));
             all.extend(catalog.routines.named(name).map(|routine| routine.oid));
             let of_extensions = names.extension_functions().filter(|(f, _)| f.text("proname") == name);
             all.extend(of_extensions.map(|(f, _)| f.oid("oid")));

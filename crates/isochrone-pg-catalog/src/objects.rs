@@ -150,6 +150,33 @@ fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
     Some(of_btree && index.method == AccessMethod::Btree)
 }
 
+/// `pg_indexam_has_property`. Tools decide by it what to ask of an index, so the answers are PostgreSQL's.
+fn method_property(a: &[Datum]) -> Option<bool> {
+    use AccessMethod::{Brin, Btree, Gin, Gist, Hash, Spgist};
+    let method = AccessMethod::ALL.into_iter().find(|method| method.oid() == oid(&a[0]))?;
+    let having: &[_] = match &*a[1].as_str()?.to_ascii_lowercase() {
+        "can_order" | "can_unique" => &[Btree],
+        "can_multi_col" => &[Btree, Gist, Gin, Brin],
+        "can_exclude" => &[Btree, Hash, Gist, Spgist],
+        "can_include" => &[Btree, Gist, Spgist],
+        _ => return None,
+    };
+    Some(having.contains(&method))
+}
+
+/// The same for `pg_index_has_property`.
+fn index_property(names: &Names, a: &[Datum]) -> Option<bool> {
+    use AccessMethod::{Brin, Btree, Gin, Gist, Hash, Hnsw, Ivfflat};
+    let method = names.snapshot.index_by_oid(oid(&a[0]))?.1.method;
+    Some(match &*a[1].as_str()?.to_ascii_lowercase() {
+        "clusterable" => matches!(method, Btree | Gist),
+        "index_scan" => !matches!(method, Gin | Brin),
+        "bitmap_scan" => !matches!(method, Hnsw | Ivfflat),
+        "backward_scan" => matches!(method, Btree | Hash),
+        _ => return None,
+    })
+}
+
 /// Catalogs whose rows are built in or are small named objects, by the word in `pg_.._is_visible`.
 const BUILT_IN: [&str; 6] = ["operator", "collation", "opclass", "opfamily", "conversion", "statistics_obj"];
 
@@ -182,6 +209,15 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         ("pg_index_column_has_property", 3) => {
             simple(&[Regclass, Int4, Text], Bool, move |a, _| column_property(&names, a))
         }
+        ("pg_index_has_property", 2) => {
+            simple(&[Regclass, Text], Bool, move |a, _| index_property(&names, a))
+        }
+        ("pg_indexam_has_property", 2) => simple(&[Oid, Text], Bool, |a, _| method_property(a)),
+        ("oidvectortypes", 1) => simple(&[Type::OidVector], Text, move |a, cx| {
+            let Datum::Array(types) = &a[0] else { return None };
+            let shown = types.items.iter().map(|ty| format_type(&names, cx.settings, oid(ty), None));
+            Some(Vec::from_iter(shown).join(", "))
+        }),
         // Of built-in functions.
         ("pg_get_function_result", 1) => simple(&[Oid], Text, move |a, cx| {
             let f = builtin::entry("pg_proc", oid(&a[0]))?;

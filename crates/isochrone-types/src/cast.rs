@@ -109,11 +109,13 @@ pub fn can_cast(from: &Type, to: &Type, context: CastContext) -> bool {
     }
 }
 
-/// Is it a cast that nodes of cluster version 3 lack? Those are between integers and `bytea`, or their
-/// arrays.
+/// Is it a cast that nodes of cluster version 3 lack? Those are between integers and `bytea`, between
+/// geometric types, and between arrays of these.
 pub fn is_recent(from: &Type, to: &Type) -> bool {
     let [from, to] = [from, to].map(|ty| ty.element().unwrap_or(*ty));
-    from == Type::Bytea && to.is_integer() || from.is_integer() && to == Type::Bytea
+    from == Type::Bytea && to.is_integer()
+        || from.is_integer() && to == Type::Bytea
+        || from != to && [from, to].iter().all(|ty| ty.category() == Category::Geometric)
 }
 
 /// Does the cast always give the same result, whatever the settings? Then it may be folded and used in an index.

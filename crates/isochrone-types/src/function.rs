@@ -23,6 +23,7 @@ mod distances;
 mod earth;
 mod extensions;
 mod fuzzy;
+mod geometry;
 mod hstore;
 mod intarray;
 mod json;
@@ -59,6 +60,7 @@ use extensions::EXTENSIONS;
 pub use extensions::{
     ExtensionFunction, extension_functions, extension_of, extension_of_aggregate, extension_of_operator,
 };
+pub use geometry::figure_comparison;
 pub use like::like_range;
 pub(crate) use like::{like, literals};
 pub(crate) use regexp::pattern_outlines;
@@ -134,7 +136,7 @@ impl ResolvedFunction {
 struct Tables {
     operators: FxHashMap<&'static str, Vec<Sig>>,
     functions: FxHashMap<&'static str, Vec<Sig>>,
-    /// The functions of [`upgrade::RECENT`].
+    /// The functions and operators of [`upgrade::RECENT`].
     recent: FxHashMap<&'static str, Vec<Sig>>,
 }
 
@@ -376,15 +378,9 @@ fn choose(sigs: &[Sig], args: &[Type]) -> Choice {
     }
 }
 
-/// The operator that `left op right` means; `left` is `None` for a prefix operator. Untyped literals are
-/// [`Type::Unknown`]. `op` is the operator's symbol (`!=` is `<>`); LIKE is `~~`, NOT LIKE `!~~`, ILIKE `~~*`,
-/// NOT ILIKE `!~~*`. 42883 when there is none, 42725 when there are several.
-pub fn resolve_operator(op: &str, left: Option<&Type>, right: &Type) -> Result<ResolvedFunction> {
-    let op = if op == "!=" { "<>" } else { op };
-    let none: &[Sig] = &[];
-    let sigs = TABLES.operators.get(op).map_or(none, |v| v);
-    let args: Vec<Type> = left.copied().into_iter().chain([*right]).collect();
-    // An untyped literal beside a typed operand has that operand's type, if the operator exists for it.
+/// As [`choose`], but an untyped literal beside a typed operand has that operand's type, if the operator exists
+/// for it.
+fn choose_for_operands(sigs: &[Sig], args: &[Type]) -> Choice {
     if let [a, b] = args[..]
         && (a == Type::Unknown) != (b == Type::Unknown)
     {
@@ -392,14 +388,23 @@ pub fn resolve_operator(op: &str, left: Option<&Type>, right: &Type) -> Result<R
         if let Some(s) = sigs.iter().find(|s| s.takes(2) && exact(t, s.arg(0)) && exact(t, s.arg(1)))
             && let Some(f) = finish(s, &[t, t])
         {
-            return Ok(f);
+            return Choice::One(f);
         }
     }
+    choose(sigs, args)
+}
+
+/// The operator that `left op right` means; `left` is `None` for a prefix operator. Untyped literals are
+/// [`Type::Unknown`]. `op` is the operator's symbol (`!=` is `<>`); LIKE is `~~`, NOT LIKE `!~~`, ILIKE `~~*`,
+/// NOT ILIKE `!~~*`. 42883 when there is none, 42725 when there are several.
+pub fn resolve_operator(op: &str, left: Option<&Type>, right: &Type) -> Result<ResolvedFunction> {
+    let op = if op == "!=" { "<>" } else { op };
+    let args: Vec<Type> = left.copied().into_iter().chain([*right]).collect();
     let describe = || match left {
         Some(l) => format!("{} {op} {}", l.base_sql_name(), right.base_sql_name()),
         None => format!("{op} {}", right.base_sql_name()),
     };
-    match choose(sigs, &args) {
+    match upgrade::choose_operator(op, &args).0 {
         Choice::One(f) => Ok(f),
         Choice::None => Err(Error::new(
             SqlState::UNDEFINED_FUNCTION,
@@ -428,7 +433,7 @@ pub fn resolve_function(name: &str, args: &[Type]) -> Result<ResolvedFunction> {
         let types: Vec<String> = args.iter().map(|t| t.base_sql_name()).collect();
         format!("{name}({})", types.join(", "))
     };
-    match upgrade::choose_function(name, args) {
+    match upgrade::choose_function(name, args).0 {
         Choice::One(f) => Ok(f),
         Choice::None => Err(Error::new(
             SqlState::UNDEFINED_FUNCTION,

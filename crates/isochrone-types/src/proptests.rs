@@ -85,6 +85,22 @@ fn other_value(t: Type) -> BoxedStrategy<Datum> {
         (Type::Packed(kind), _) if kind < Packed::Point => {
             any::<u64>().prop_map(move |n| kind.numbered(n)).boxed()
         }
+        (Type::Packed(kind), _) => {
+            let count = match kind {
+                Packed::Point => 1..2,
+                Packed::Path | Packed::Polygon => 1..6,
+                _ => 2..3,
+            };
+            let coordinate = prop_oneof![4 => (-3..4).prop_map(f64::from), 1 => double()];
+            let points = proptest::collection::vec([coordinate.clone(), coordinate], count);
+            (points, any::<bool>())
+                .prop_map(move |(points, is_closed)| {
+                    let mut all = points.concat();
+                    all.truncate(if matches!(kind, Packed::Line | Packed::Circle) { 3 } else { all.len() });
+                    scalars::packed::geometry::figure(kind, is_closed, all).unwrap_or_default()
+                })
+                .boxed()
+        }
         _ => Just(Datum::Null).boxed(),
     }
 }

@@ -71,6 +71,9 @@ fn answer(kind: &str, name: &str, args: &[(Type, &str)], s: &Settings) -> Result
             (cast(values.remove(0), &types[0], &to, CastContext::Explicit, s)?, to)
         }
         "o" if types.len() == 1 => call(resolve_operator(name, None, &types[0])?, values, &types)?,
+        "o" if let Some(f) = function::figure_comparison(name, types[0], types[1]) => {
+            call(f, values, &types)?
+        }
         "o" => call(resolve_operator(name, Some(&types[0]), &types[1])?, values, &types)?,
         "f" => call(resolve_function(name, &types)?, values, &types)?,
         "x" => {
@@ -137,6 +140,11 @@ fn answers_are_postgresqls() {
 #[test]
 fn answers_are_those_of_postgresql_18() {
     check_answers(include_str!("golden_pg18.txt"));
+}
+
+#[test]
+fn geometry_is_postgresqls() {
+    check_answers(include_str!("golden_geometry.txt"));
 }
 
 fn check_answers(table: &str) {

@@ -257,10 +257,14 @@ impl Partition {
         if own.is_null() || is_nan(&own) {
             return Ok(self.group + side);
         }
+        let is_endless = matches!(offset, Datum::Interval(span) if !span.is_finite());
         // Without a value, the bound lies above all numbers or below them.
         let (limit, above) = match step.call(&[own, offset.clone()], x.eval) {
             // Infinity less infinity: every number is within the bound.
             Ok(limit) if is_nan(&limit) => (None, (side == 1) != order.desc),
+            Err(e) if is_endless && e.sqlstate == SqlState::DATETIME_FIELD_OVERFLOW => {
+                (None, (side == 1) != order.desc)
+            }
             Err(e) if e.sqlstate == SqlState::NUMERIC_VALUE_OUT_OF_RANGE => (None, step.name == "+"),
             limit => (Some(limit?), false),
         };

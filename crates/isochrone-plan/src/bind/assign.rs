@@ -93,6 +93,11 @@ impl Binder<'_> {
                     path.subscripts.push(self.hstore_key(run)?);
                     (Step::Member, Type::Text)
                 }
+                (ast::Step::Index(_), Type::Packed(isochrone_types::Packed::Point)) if run.len() == 1 => {
+                    self.require_postgres_18("an assignment to a coordinate")?;
+                    path.subscripts.extend(self.array_subscripts(run)?.1);
+                    (Step::Element(1), Type::Float8)
+                }
                 (_, Type::Jsonb) => {
                     path.subscripts.extend(self.jsonb_path(run)?);
                     (Step::Member, Type::Jsonb)

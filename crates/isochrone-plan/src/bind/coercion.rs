@@ -132,7 +132,7 @@ impl Binder<'_> {
             ));
         }
         if self.is_defining() && cast::is_recent(&e.ty, &ty) {
-            self.require_postgres_18("a cast between an integer and bytea")?;
+            self.require_postgres_18(&format!("a cast from {} to {}", e.ty, ty))?;
         }
         // Only a modifier is dropped: the value stays. A cast needs its own type to round or cut.
         if e.ty.same_base(ty) && ty == ty.base() && !matches!(e.kind, Kind::Cast(..)) {

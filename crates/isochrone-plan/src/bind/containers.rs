@@ -74,6 +74,13 @@ impl Binder<'_> {
             Some(_) => error,
             None => self.no_subscripts(e.ty),
         })?;
+        if e.ty.category() == isochrone_types::Category::Geometric {
+            if sliced {
+                return Err(Error::unsupported(format!("a slice of type {}", e.ty)));
+            } else if e.ty != Type::Packed(isochrone_types::Packed::Point) {
+                self.require_postgres_18(&format!("a subscript of type {}", e.ty))?;
+            }
+        }
         let f =
             function::array_subscript(e.ty, args.len(), sliced).ok_or_else(|| self.no_subscripts(e.ty))?;
         args.insert(0, e);

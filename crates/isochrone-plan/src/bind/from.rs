@@ -84,6 +84,9 @@ impl Binder<'_> {
                     break self.table_item(t, &relation.name, sample.as_deref());
                 }
                 Source::Query(query) => break self.derived_table(t, query),
+                Source::Functions { .. } if let Some((item, view)) = self.function_as_view(t) => {
+                    break self.named_table(&view, &item);
+                }
                 Source::Functions { functions, ordinality } => {
                     break self.function_item(t, functions, *ordinality);
                 }

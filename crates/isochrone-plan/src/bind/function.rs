@@ -11,6 +11,7 @@ use super::derivation::{Derived, common};
 use super::overloads::{Argument, no_match};
 use super::parameters::{by_position, has_recent_names};
 use super::routine::Resolved;
+use super::support::missing_overload;
 use super::{json, sets, sql_json};
 use crate::expr::{Expr, Function, Kind};
 use crate::rel::{Aggregate, SortKey};
@@ -327,7 +328,7 @@ impl Binder<'_> {
                 }
                 Err(e) => {
                     if self.catalog.function(name, &types).is_none() && !(args.len() == 1 && is_type(name)) {
-                        return Err(e);
+                        return Err(missing_overload(e, name, &types));
                     }
                 }
             }
@@ -492,7 +493,8 @@ impl Binder<'_> {
             ));
         }
         let types: Vec<Type> = bound.iter().map(|a| a.ty).collect();
-        let spec = aggregate::aggregate(name, &types)?
+        let spec = aggregate::aggregate(name, &types)
+            .map_err(|e| missing_overload(e, name, &types))?
             .ok_or_else(|| Error::internal(format!("aggregate {name} is not in the registry")))?;
         self.check_function_version(name, &types)?;
         self.note_aggregate(&call.name, &types);

@@ -61,6 +61,9 @@ impl Binder<'_> {
         let (base, document) = match (args.len(), f.has_base) {
             (1, false) => (Expr::constant(Datum::Null, Type::Record), args.remove(0)),
             (2, true) => (args.remove(0), args.remove(0)),
+            (3, true) if f.document == Type::Json && args[2].ty == Type::Bool => {
+                return Err(Error::unsupported("the argument use_json_as_text of json_populate_record"));
+            }
             _ => {
                 return Err(Error::new(
                     SqlState::UNDEFINED_FUNCTION,

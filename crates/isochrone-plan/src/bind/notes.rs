@@ -19,15 +19,20 @@ use super::{Binder, ColumnOrigin, Entry};
 use crate::expr::{ColId, Expr, Function, Kind};
 
 /// The functions that nodes of cluster version 3 lack, apart from those that `isochrone_types` has.
-const RECENT_SESSION_FUNCTIONS: [&str; 10] = [
+const RECENT_SESSION_FUNCTIONS: &[&str] = &[
     "has_largeobject_privilege",
     "jsonb_populate_record_valid",
+    "oidvectortypes",
     "pg_available_extensions",
     "pg_basetype",
     "pg_get_acl",
     "pg_get_sequence_data",
+    "pg_index_has_property",
+    "pg_indexam_has_property",
     "pg_input_error_info",
     "pg_input_is_valid",
+    "pg_jit_available",
+    "pg_numa_available",
     "system_user",
     "to_regtypemod",
 ];

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use isochrone_syntax::ast::{self, ExprKind, LikeKind};
-use isochrone_types::{Datum, Error, SqlState, Type, Volatility, common_type, resolve_operator};
+use isochrone_types::text::parse_text;
+use isochrone_types::{Datum, Error, Packed, SqlState, Type, Volatility, common_type, resolve_operator};
 
 use super::Binder;
 use super::derivation::{Derived, common};
@@ -44,7 +45,7 @@ impl Binder<'_> {
         }
         self.qualify_operands(op, &mut [&mut e])?;
         self.note_operator(op.span.start, &op.symbol, None, [e.ty]);
-        let f = resolve_operator(&op.symbol, None, &e.ty)?;
+        let f = self.built_in_operator(&op.symbol, None, e.ty)?;
         let (arg, ty) = (self.coerce(e, f.arg_types[0])?, f.result);
         Ok(self.make_call(Function::Builtin(f), vec![arg], ty))
     }
@@ -129,8 +130,13 @@ impl Binder<'_> {
         self.check_remainder(op, [l.ty, r.ty])?;
         let mut operands = [l, r];
         self.share_domain(op, &mut operands)?;
-        let [l, r] = self.cast_operands(op, operands)?;
-        let mut f = resolve_operator(op, Some(&l.ty), &r.ty)?;
+        let [mut l, mut r] = self.cast_operands(op, operands)?;
+        match op {
+            "@>" if self.is_enclosed_figure(&r, l.ty) => r = self.coerce(r, l.ty)?,
+            "<@" if self.is_enclosed_figure(&l, r.ty) => l = self.coerce(l, r.ty)?,
+            _ => {}
+        }
+        let mut f = self.built_in_operator(op, Some(l.ty), r.ty)?;
         if op == "||" && f.result == Type::Text && has_fixed_text(l.ty) && has_fixed_text(r.ty) {
             f.volatility = Volatility::Immutable;
         }
@@ -143,7 +149,7 @@ impl Binder<'_> {
         }
         let order = self.operator_order(op, [l.ty, r.ty])?;
         let (l, r) = (sort_key(l, order.as_ref()), sort_key(r, order.as_ref()));
-        if let Some(c) = Comparison::from_symbol(op)
+        if let Some(c) = Comparison::from_symbol(f.name)
             && f.result == Type::Bool
             && comparable(l.ty, r.ty)
         {
@@ -159,6 +165,15 @@ impl Binder<'_> {
         }
         let ty = f.result;
         Ok(self.make_call(Function::Builtin(f), vec![l, r], ty))
+    }
+
+    /// Is this a literal of the box or circle that is to enclose it? One that is a point means that, as in earlier
+    /// releases.
+    fn is_enclosed_figure(&self, inner: &Expr, outer: Type) -> bool {
+        let (Kind::Const(literal), Type::Unknown) = (&inner.kind, inner.ty) else { return false };
+        let is_no_point = |text| parse_text(&Type::Packed(Packed::Point), text, self.settings).is_err();
+        matches!(outer, Type::Packed(Packed::Box | Packed::Circle))
+            && literal.as_str().is_some_and(is_no_point)
     }
 
     /// Applies the implicit casts of users that a built-in operator needs.
@@ -345,7 +360,7 @@ impl Binder<'_> {
 
     fn quant_op(&mut self, symbol: &str, l: Expr, element: Type) -> Result<(QuantOp, Expr, Type), Error> {
         let [l, r] = self.cast_operands(symbol, [l, Expr::new(Kind::Slot(0), element)])?;
-        let f = resolve_operator(symbol, Some(&l.ty), &r.ty)?;
+        let f = self.built_in_operator(symbol, Some(l.ty), r.ty)?;
         if f.result != Type::Bool {
             return Err(Error::new(
                 SqlState::WRONG_OBJECT_TYPE,
@@ -354,7 +369,7 @@ impl Binder<'_> {
         }
         let (lt, rt) = (f.arg_types[0], f.arg_types[1]);
         let l = self.coerce(l, lt)?;
-        let op = match Comparison::from_symbol(symbol) {
+        let op = match Comparison::from_symbol(f.name) {
             Some(c) if comparable(l.ty, rt) => QuantOp::Compare(c),
             _ => QuantOp::Call(Arc::new(Function::Builtin(f))),
         };

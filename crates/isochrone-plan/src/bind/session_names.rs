@@ -26,6 +26,12 @@ fn may_be_built_in(schema: Option<&str>, names: &Names) -> Result<bool, Error> {
     }
 }
 
+/// The built-in functions of a name that only a session of PostgreSQL 18 is shown.
+fn added_functions(name: &str, names: &Names) -> Vec<u32> {
+    let is_shown = names.dialect == isochrone_catalog::dialect::Dialect::Postgres18;
+    if is_shown { builtin::added_functions_named(name) } else { Vec::new() }
+}
+
 /// The oid of `name(type, ..)`; for `regoper`, of a name alone.
 fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
     let (name, list) = match ty {
@@ -44,7 +50,9 @@ fn by_signature(ty: Type, text: &str, names: &Names) -> Result<u32, Error> {
             .collect::<Result<Vec<u32>, Error>>()?,
     );
     let (what, mut found) = match ty {
-        Type::Regprocedure => ("function", builtin::functions_named(&name).to_vec()),
+        Type::Regprocedure => {
+            ("function", [builtin::functions_named(&name), &added_functions(&name, names)].concat())
+        }
         _ => ("operator", builtin::entries("pg_operator").map(|o| o.oid("oid")).collect()),
     };
     if !may_be_built_in(schema.as_deref(), names)? {
@@ -128,6 +136,10 @@ impl Catalog for SessionNames {
             _ => {
                 let mut found = Vec::from_iter(names.routines(&name).iter().map(|r| r.oid));
                 if name.schema.as_ref().is_none_or(|s| s == SYSTEM) {
+                    // A user's routine goes before a function that 16 to 18 added.
+                    if found.is_empty() {
+                        found = added_functions(&name.name, names);
+                    }
                     found.extend(builtin::functions_named(&name.name));
                 }
                 if found.is_empty() {

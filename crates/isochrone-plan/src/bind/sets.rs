@@ -113,7 +113,8 @@ impl Binder<'_> {
         }
         let types = Vec::from_iter(args.iter().map(|a| a.ty));
         self.check_function_version(name, &types)?;
-        let function = resolve_set_function(name, &types)?;
+        let function = resolve_set_function(name, &types)
+            .map_err(|e| super::support::missing_overload(e, name, &types))?;
         let args = args
             .into_iter()
             .zip(&function.arg_types)

@@ -82,6 +82,18 @@ fn current_row() -> FrameBound {
     }
 }
 
+/// A `timetz` moved by the time of an interval. It may pass midnight, since a frame does not wrap around.
+fn shifted(args: &[Datum], sign: i64) -> Datum {
+    // Far more than two times can differ by.
+    const MICROS_MAX: i64 = 1 << 50;
+    match args {
+        [Datum::Timetz(time, east), Datum::Interval(by)] => {
+            Datum::Timetz(time + sign * by.micros.clamp(-MICROS_MAX, MICROS_MAX), *east)
+        }
+        _ => Datum::Null,
+    }
+}
+
 impl Binder<'_> {
     /// Binds the WINDOW clause; window functions may be called from here on.
     pub(super) fn window_clause(&mut self, definitions: &[(ast::Ident, ast::Window)]) -> Result<(), Error> {
@@ -319,16 +331,19 @@ impl Binder<'_> {
             Type::Float4 | Type::Float8 => (Type::Float8, Type::Float8),
             ty @ Type::Numeric(_) => (ty, ty),
             Type::Date | Type::Timestamp(_) => (Type::Timestamp(None), interval),
-            ty @ Type::Timestamptz(_) => (ty, interval),
+            ty @ (Type::Timestamptz(_) | Type::Timetz(_)) => (ty, interval),
             Type::Time(_) | Type::Interval(_) => (interval, interval),
             _ => return Err(unsupported()),
         };
         if !can_cast(&offset.ty, &distance, CastContext::Implicit) {
             return Err(unsupported());
         }
-        let step =
-            Some(resolve_operator(if following == key.desc { "-" } else { "+" }, Some(&ty), &distance)?);
+        let mut step = resolve_operator(if following == key.desc { "-" } else { "+" }, Some(&ty), &distance)?;
+        if let Type::Timetz(_) = ty {
+            self.require_postgres_18("RANGE with an offset over time with time zone")?;
+            step.func = if step.name == "+" { |a, _| Ok(shifted(a, 1)) } else { |a, _| Ok(shifted(a, -1)) };
+        }
         let zero = text::parse_text(&distance, "0", self.settings)?;
-        Ok(Some(FrameBound { offset: self.coerce(offset, distance)?, following, zero, step }))
+        Ok(Some(FrameBound { offset: self.coerce(offset, distance)?, following, zero, step: Some(step) }))
     }
 }

@@ -1,13 +1,17 @@
-//! Assignment to a part of a value: a field, an element or slice of an array, a member of a `jsonb` or `hstore`. The result is a
-//! copy. A container that is NULL counts as empty, and an array of one dimension grows, with NULLs in the gap.
+//! Assignment to a part of a value: a field, an element or slice of an array, a member of a `jsonb` or `hstore`, a
+//! coordinate of a point. The result is a copy.
+//!
+//! A container that is NULL counts as empty, and an array of one dimension grows, with NULLs in the gap.
 //!
 //! Failure: 22004 for a NULL subscript, 2202E for one that does not fit, 22023 for a path through a JSON scalar.
 
 use crate::containers::array::{self, Dimension, Items, subscript_error};
 use crate::containers::json::{Kind, members, read, write};
 use crate::containers::record;
+use crate::scalars::packed::figures::{Figure, point};
+use crate::scalars::packed::plane::Point;
 use crate::work::Text;
-use crate::{Datum, Error, Result, Settings, SqlState, Type};
+use crate::{Datum, Error, Packed, Result, Settings, SqlState, Type};
 
 /// Most fields and subscripts of one target; the caller refuses more.
 pub const STEPS_MAX: usize = 64;
@@ -49,6 +53,15 @@ pub fn assign(
             values[at] = assign(&values[at], field, steps, subscripts, value, settings)?;
             settings.catalog.check(&values[at], field, settings)?;
             record::of_type(ty, values, settings)
+        }
+        (Step::Element(_), _) if ty == Type::Packed(Packed::Point) => {
+            // A point stays as it is if either is NULL.
+            let (Datum::Packed(..), Datum::Float8(new)) = (whole, value) else { return Ok(whole.clone()) };
+            match number(&subscripts[0]) {
+                0 => point(Point { x: *new, ..Point::of(whole) }),
+                1 => point(Point { y: *new, ..Point::of(whole) }),
+                _ => Err(subscript_error("array subscript out of range")),
+            }
         }
         (&Step::Element(n), _) => {
             let (own, rest) = subscripts.split_at(n);

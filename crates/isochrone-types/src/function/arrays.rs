@@ -176,14 +176,8 @@ fn slice(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
 
 /// `array[i][j]`, or with `sliced` `array[i:j]`, as a function of the array and so many integers; `None` for other types.
 pub fn array_subscript(ty: Type, integers: usize, sliced: bool) -> Option<ResolvedFunction> {
-    if (ty, integers) == (Type::Packed(crate::Packed::Point), 1) {
-        let coordinate = sig("coordinate of", &[P::Any, I4], F8, |a, _| {
-            Ok(crate::scalars::packed::geometry::coordinates(crate::scalars::packed::bytes(&a[0]))
-                .get(int4(&a[1])? as usize)
-                .copied()
-                .into())
-        });
-        return super::finish(&coordinate, &[ty, Type::Int4]);
+    if let Some(part) = super::geometry::subscript(ty).filter(|_| integers == 1) {
+        return super::finish(&part, &[ty, Type::Int4]);
     }
     let element = ty.element()?;
     Some(ResolvedFunction {

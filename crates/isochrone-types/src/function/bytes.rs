@@ -1,4 +1,4 @@
-//! Bytes as text and back, and `hashtext`.
+//! Bytes as text and back, sizes in bytes, and `hashtext`.
 
 use base64::Engine;
 use base64::engine::general_purpose::{GeneralPurpose, PAD};
@@ -6,7 +6,7 @@ use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use super::args::*;
 use super::registry::*;
 use crate::text::{parse_escape, parse_hex, write_escape, write_hex};
-use crate::{Datum, Error, EvalContext, Result};
+use crate::{CastContext, Datum, Error, EvalContext, Numeric, Result, SqlState, Type};
 
 type Ctx<'a> = EvalContext<'a>;
 
@@ -103,6 +103,46 @@ fn convert_to(a: &[Datum], ctx: &Ctx<'_>) -> Result<Datum> {
     Ok(Datum::bytes(&out[..]))
 }
 
+/// Bytes from one encoding to another. SQL_ASCII stands for any, so nothing is converted from it or to it.
+fn convert(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let [from, to] = [&a[1], &a[2]].map(|name| crate::Encoding::named(short_text(name)?));
+    match (from?.name(), to?.name()) {
+        ("SQL_ASCII", _) => convert_from(&[a[0].clone(), a[2].clone()], c).map(|_| a[0].clone()),
+        (_, "SQL_ASCII") => convert_from(a, c).map(|_| a[0].clone()),
+        _ => convert_to(&[convert_from(a, c)?, a[2].clone()], c),
+    }
+}
+
+/// The most bytes that a character has in the encoding of this number.
+fn character_bytes_max(encoding: i32) -> Option<i32> {
+    match encoding {
+        0 | 8..=34 => Some(1),
+        35..=38 | 41 => Some(2),
+        1..=3 | 5 | 40 => Some(3),
+        4 | 6 | 7 | 39 => Some(4),
+        _ => None,
+    }
+}
+
+/// Reads a size such as `1.5 GB`. Each unit is 1,024 of the one before.
+fn size_bytes(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let whole = short_text(&a[0])?;
+    let invalid = || Error::invalid_parameter(format!("invalid size: \"{whole}\""));
+    let size = whole.trim_matches(crate::text::is_space);
+    let number = size.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let power = match &*size[number.len()..].to_ascii_lowercase() {
+        "" | "b" | "bytes" => 0,
+        unit => 1 + ["kb", "mb", "gb", "tb", "pb"].iter().position(|u| *u == unit).ok_or_else(invalid)?,
+    };
+    if number.contains(|c: char| !c.is_ascii_digit() && !c.is_ascii_whitespace() && !"+-.eE".contains(c)) {
+        return Err(invalid());
+    }
+    let number = Numeric::parse(number)
+        .map_err(|e| if e.sqlstate == SqlState::INVALID_TEXT_REPRESENTATION { invalid() } else { e })?;
+    let bytes = number.mul(&Numeric::from(1i64 << (10 * power)))?;
+    crate::cast(bytes.into(), &Type::Numeric(None), &Type::Int8, CastContext::Explicit, c.settings)
+}
+
 /// It equals PostgreSQL's, because applications derive the keys of advisory locks from it.
 /// With a seed, the result has 64 bits.
 fn hash(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
@@ -129,4 +169,14 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("decode", &[TEXT, TEXT], BYTEA, decode),
     sig("convert_from", &[BYTEA, TEXT], TEXT, convert_from),
     sig("convert_to", &[TEXT, TEXT], BYTEA, convert_to),
+];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("convert", &[BYTEA, TEXT, TEXT], BYTEA, convert).stable(),
+    sig("length", &[BYTEA, TEXT], I4, |a, c| {
+        Ok(Datum::Int4(text(&convert_from(a, c)?)?.chars().count() as i32))
+    })
+    .stable(),
+    sig("pg_encoding_max_length", &[I4], I4, |a, _| Ok(character_bytes_max(int4(&a[0])?).into())),
+    sig("pg_size_bytes", &[TEXT], I8, size_bytes),
 ];

@@ -6,6 +6,7 @@ use super::packed::{LSN, MAC, MAC8, MONEY, TID, XID8};
 use super::registry::*;
 use super::vector::{HALFVEC, SPARSEVEC, VECTOR};
 use super::{ScalarFn, args};
+use crate::datum::are_identical;
 use crate::search::text_search::{TSQUERY, TSVECTOR};
 use crate::{Datum, EvalContext, Result, Type, compare};
 
@@ -111,3 +112,9 @@ pub(super) fn operators() -> Vec<Sig> {
     }
     out
 }
+
+/// Rows are identical if they are equal and written alike. NULL fields are identical too.
+pub(super) const RECENT_OPERATORS: &[Sig] = &[
+    sig("*=", &[RECORD, RECORD], BOOL, |a, _| Ok(are_identical(&a[..1], &a[1..]).into())),
+    sig("*<>", &[RECORD, RECORD], BOOL, |a, _| Ok((!are_identical(&a[..1], &a[1..])).into())),
+];

@@ -137,14 +137,19 @@ fn not_ilike(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
     Ok(Datum::Bool(!ilike(a, c)?))
 }
 
+#[cold]
+pub(super) fn invalid_escape() -> Error {
+    Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
+        .with_hint("Escape string must be empty or one character.")
+}
+
 /// Rewrites a pattern with another escape character (or none, when empty) into one with backslash.
 fn like_escape(a: &[Datum], ctx: &EvalContext<'_>) -> Result<Datum> {
     let (pattern, escape) = (text(&a[0])?, text(&a[1])?);
     let mut chars = escape.chars();
     let escape = chars.next();
     if chars.next().is_some() {
-        return Err(Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "invalid escape string")
-            .with_hint("Escape string must be empty or one character."));
+        return Err(invalid_escape());
     }
     if escape == Some('\\') {
         return Ok(a[0].clone());

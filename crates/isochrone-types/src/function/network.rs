@@ -82,3 +82,8 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("set_masklen", &[CIDR, I4], CIDR, |a, _| Ok(Datum::Inet(set_prefix(a)?.network()))),
     sig("inet_same_family", &[INET, INET], BOOL, |a, _| test(a, |x, y| x.width == y.width)),
 ];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("abbrev", &[INET], TEXT, |a, _| Ok(inet(&a[0])?.to_string().into())),
+    sig("abbrev", &[CIDR], TEXT, |a, _| Ok(inet(&a[0])?.abbreviated().into())),
+];

@@ -66,6 +66,23 @@ fn like(a: &[Datum], c: &Ctx<'_>) -> Result<bool> {
     super::like::matches(bytes(&a[0])?, bytes(&a[1])?, |_| 1, &c.settings.interrupt)
 }
 
+/// Rewrites a pattern with another escape byte, or none, into one with the backslash.
+fn like_escape(a: &[Datum], c: &Ctx<'_>) -> Result<Datum> {
+    let (pattern, escape) = (bytes(&a[0])?, bytes(&a[1])?);
+    if escape.len() > 1 {
+        return Err(super::like::invalid_escape());
+    }
+    let (mut out, mut is_escaped) = (Vec::with_capacity(check_room(2 * pattern.len(), c)?), false);
+    for byte in pattern {
+        c.settings.interrupt.check()?;
+        let escapes = !is_escaped && escape.contains(byte);
+        out.extend((escapes || !is_escaped && *byte == b'\\').then_some(b'\\'));
+        out.extend((!escapes).then_some(byte));
+        is_escaped = escapes;
+    }
+    Ok(Datum::bytes(out))
+}
+
 pub(super) const OPERATORS: &[Sig] = &[
     sig("~~", &[BYTEA, BYTEA], BOOL, |a, c| Ok(like(a, c)?.into())),
     sig("!~~", &[BYTEA, BYTEA], BOOL, |a, c| Ok((!like(a, c)?).into())),
@@ -95,6 +112,9 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     }),
 ];
 
-pub(super) const RECENT: &[Sig] = &[sig("reverse", &[BYTEA], BYTEA, |a, _| {
-    Ok(Datum::Bytes(bytes(&a[0])?.iter().rev().copied().collect()))
-})];
+pub(super) const RECENT: &[Sig] = &[
+    sig("like", &[BYTEA, BYTEA], BOOL, |a, c| Ok(like(a, c)?.into())),
+    sig("notlike", &[BYTEA, BYTEA], BOOL, |a, c| Ok((!like(a, c)?).into())),
+    sig("like_escape", &[BYTEA, BYTEA], BYTEA, like_escape),
+    sig("reverse", &[BYTEA], BYTEA, |a, _| Ok(Datum::Bytes(bytes(&a[0])?.iter().rev().copied().collect()))),
+];

@@ -4,6 +4,7 @@ use super::args::numeric;
 use super::registry::*;
 use crate::scalars::packed::geometry::{coordinates, figure, near};
 use crate::scalars::packed::money::{cents, checked};
+use crate::scalars::packed::plane::at_most;
 use crate::scalars::packed::{bytes, number};
 use crate::{Datum, Error, EvalContext, Numeric, Packed, Result, Type};
 
@@ -17,9 +18,9 @@ pub(super) const XID8: P = P::T(Type::Packed(Packed::Xid8));
 const XID: P = P::T(Type::Packed(Packed::Xid));
 const CID: P = P::T(Type::Packed(Packed::Cid));
 pub(super) const POINT: P = P::T(Type::Packed(Packed::Point));
-const BOX: P = P::T(Type::Packed(Packed::Box));
-const LSEG: P = P::T(Type::Packed(Packed::Lseg));
-const CIRCLE: P = P::T(Type::Packed(Packed::Circle));
+pub(super) const BOX: P = P::T(Type::Packed(Packed::Box));
+pub(super) const LSEG: P = P::T(Type::Packed(Packed::Lseg));
+pub(super) const CIRCLE: P = P::T(Type::Packed(Packed::Circle));
 
 /// A value of the first argument's type, from the first and the last argument as numbers.
 fn bitwise(a: &[Datum], f: fn(u64, u64) -> u64) -> Result<Datum> {
@@ -53,8 +54,19 @@ fn advance(lsn: &Datum, by: &Numeric) -> Result<Datum> {
     if !by.is_finite() {
         return Err(Error::unsupported(format!("adding {by} to a pg_lsn")));
     }
-    let sum = position(lsn).add(by)?.round(0).to_string().parse();
-    sum.map(|n| Packed::PgLsn.numbered(n)).map_err(|_| Error::invalid_parameter("pg_lsn out of range"))
+    lsn_at(&position(lsn).add(by)?)
+}
+
+fn lsn_at(position: &Numeric) -> Result<Datum> {
+    if !position.is_finite() {
+        let what = if position.is_nan() { "NaN" } else { "infinity" };
+        return Err(Error::new(
+            crate::SqlState::FEATURE_NOT_SUPPORTED,
+            format!("cannot convert {what} to pg_lsn"),
+        ));
+    }
+    let rounded = position.round(0).to_string().parse();
+    rounded.map(|n| Packed::PgLsn.numbered(n)).map_err(|_| Error::invalid_parameter("pg_lsn out of range"))
 }
 
 fn same_id<const EQUAL: bool>(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
@@ -77,10 +89,6 @@ fn make<const N: usize>(kind: Packed, a: &[Datum]) -> Result<Datum> {
 fn same_figure(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
     let mut pairs = coordinates(bytes(&a[0])).into_iter().zip(coordinates(bytes(&a[1])));
     Ok((a[0] == a[1] || pairs.all(|(x, y)| near(x, y))).into())
-}
-
-fn at_most(a: f64, b: f64) -> bool {
-    a < b || near(a, b)
 }
 
 fn boxes_overlap(a: &[Datum], _: &Ctx<'_>) -> Result<Datum> {
@@ -161,4 +169,9 @@ pub(super) const FUNCTIONS: &[Sig] = &[
     sig("box", &[POINT, POINT], BOX, |a, _| make::<4>(Packed::Box, a)),
     sig("lseg", &[POINT, POINT], LSEG, |a, _| make::<4>(Packed::Lseg, a)),
     sig("circle", &[POINT, F8], CIRCLE, |a, _| make::<3>(Packed::Circle, a)),
+];
+
+pub(super) const RECENT: &[Sig] = &[
+    sig("pg_lsn", &[NUM], LSN, |a, _| lsn_at(numeric(&a[0])?)),
+    sig("cash_words", &[MONEY], TEXT, |a, _| Ok(crate::scalars::packed::money::words(cents(&a[0])).into())),
 ];

@@ -99,6 +99,28 @@ impl Inet {
         (self.width, self.bits() & self.mask(), self.prefix, self.bits())
     }
 
+    /// A network without the bytes, or the groups of IPv6, that are behind its prefix.
+    pub(crate) fn abbreviated(&self) -> String {
+        let (used, prefix) = (usize::from(self.prefix.div_ceil(8)), self.prefix);
+        let dotted = |bytes: &[u8]| Vec::from_iter(bytes.iter().map(u8::to_string)).join(".");
+        if self.width == 32 {
+            return format!("{}/{prefix}", dotted(&self.octets[..used.max(1)]));
+        }
+        let groups = &Ipv6Addr::from(self.octets).segments()[..used.div_ceil(2).max(2)];
+        let hex = |groups: &[u16]| Vec::from_iter(groups.iter().map(|n| format!("{n:x}"))).join(":");
+        // The first of the longest runs of zeros is left out.
+        let runs =
+            (0..groups.len()).rev().map(|at| (at, groups[at..].iter().take_while(|n| **n == 0).count()));
+        match runs.max_by_key(|run| run.1).unwrap_or_default() {
+            (_, 0) => format!("{}/{prefix}", hex(groups)),
+            (0, 5) if groups.len() > 6 && groups[5] == 0xffff => {
+                format!("::ffff:{}/{prefix}", dotted(&self.octets[12..used.max(14)]))
+            }
+            (0, 6) if groups.len() > 6 => format!("::{}/{prefix}", dotted(&self.octets[12..used.max(14)])),
+            (at, zeros) => format!("{}::{}/{prefix}", hex(&groups[..at]), hex(&groups[at + zeros..])),
+        }
+    }
+
     pub(crate) fn host(&self) -> String {
         match u32::try_from(self.bits()) {
             Ok(v4 @ 0x1_0000..) => format!("::{}", Ipv4Addr::from(v4)),

@@ -13,10 +13,12 @@ use crate::text::is_space;
 use crate::{CastContext, CastKind, Datum, Error, Numeric, Result, Settings, Type};
 
 pub(crate) mod cube;
+pub(crate) mod figures;
 pub(crate) mod geometry;
 pub(crate) mod hstore;
 pub(crate) mod ltree;
 pub(crate) mod money;
+pub(crate) mod plane;
 pub mod tid;
 
 /// Which of them. Those before `Xid` have an order; those from `Point` on are geometric.
@@ -304,6 +306,7 @@ pub(crate) fn conversion(from: Type, to: Type) -> Option<(CastKind, Convert)> {
         }),
         (Type::Array(Type::Text), P(Hstore)) => (Explicit, |d, _, s| hstore::from_array(d, s)),
         (P(Hstore), Type::Json | Type::Jsonb) => (Explicit, hstore::to_json),
+        (P(from), P(to)) if from >= Point => return figures::conversion(from, to),
         _ if let Some(kind) = vector::cast_kind(from, to) => (kind, vector::convert),
         _ => return None,
     })

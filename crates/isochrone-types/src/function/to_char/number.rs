@@ -536,8 +536,8 @@ impl<'a> Printer<'a> {
 /// `to_number`: reads by a template, a character for each of its places. 22P02 when no digit is found.
 pub(super) fn read(text: &str, template: &str) -> Result<Numeric> {
     let t = Template::parse(template)?;
-    if t.scientific || t.shift.is_some() {
-        return Err(Error::unsupported("EEEE or V in to_number"));
+    if t.scientific {
+        return Err(Error::unsupported("EEEE in to_number"));
     }
     if t.roman.is_some() {
         return read_roman(text, &t);
@@ -575,7 +575,11 @@ pub(super) fn read(text: &str, template: &str) -> Result<Numeric> {
         }
     }
     let n = Numeric::parse(&digits)?;
-    let n = n.apply_typmod(t.before as u16 + n.scale(), n.scale() as i16)?;
+    let mut n = n.apply_typmod((t.before + t.shift.unwrap_or(0)) as u16 + n.scale(), n.scale() as i16)?;
+    if let Some(shift) = t.shift {
+        // The factor has 16 zeros behind its digit, as in PostgreSQL 18.
+        n = n.mul(&Numeric::parse(&format!("1.0000000000000000e-{shift}"))?)?;
+    }
     Ok(if matches!(sign, Some('-' | '<')) { n.neg() } else { n })
 }
 

@@ -7,6 +7,7 @@ use crate::{Datum, Packed, Settings};
 fn only_calls_that_failed_before_are_recent() {
     use Type::{Bytea, Float8, Int4, Int8, Record, Text, Unknown};
     let (stamp, interval) = (Type::Timestamptz(None), Type::Interval(None));
+    let [point, rectangle] = [Packed::Point, Packed::Box].map(Type::Packed);
     for (name, args, expected) in [
         ("reverse", &[Bytea][..], true),
         ("reverse", &[Unknown], false),
@@ -24,6 +25,14 @@ fn only_calls_that_failed_before_are_recent() {
         ("int4", &[Bytea], true),
         ("bytea", &[Int8], true),
         ("bytea", &[Text], false),
+        ("pg_lsn", &[Int8], true),
+        ("pg_lsn", &[Unknown], false),
+        ("+", &[point, Unknown], true),
+        ("<->", &[point, point], false),
+        ("<->", &[point, rectangle], true),
+        ("@>", &[rectangle, Unknown], false),
+        ("point", &[rectangle], true),
+        ("point", &[point], false),
     ] {
         assert_eq!(is_recent(name, args), expected, "{name}{args:?}");
     }

@@ -49,3 +49,35 @@ pub(super) fn text(cents: i64) -> String {
     }
     format!("{}${whole}.{:02}", if cents < 0 { "-" } else { "" }, cents.unsigned_abs() % 100)
 }
+
+/// A number below 1,000 in English.
+fn small_words(n: usize) -> String {
+    const SMALL: &str = "zero one two three four five six seven eight nine ten eleven twelve thirteen fourteen \
+        fifteen sixteen seventeen eighteen nineteen";
+    const TENS: [&str; 8] = ["twenty", "thirty", "forty", "fifty", "sixty", "seventy", "eighty", "ninety"];
+    match (n, n % 100) {
+        (0..20, _) => SMALL.split(' ').nth(n).unwrap_or_default().to_owned(),
+        (20..100, _) if n.is_multiple_of(10) => TENS[n / 10 - 2].to_owned(),
+        (20..100, _) => format!("{} {}", TENS[n / 10 - 2], small_words(n % 10)),
+        (_, 0) => format!("{} hundred", small_words(n / 100)),
+        (_, rest @ 1..20) => format!("{} hundred and {}", small_words(n / 100), small_words(rest)),
+        (_, rest) => format!("{} hundred {}", small_words(n / 100), small_words(rest)),
+    }
+}
+
+/// An amount in English, with PostgreSQL's spacing.
+pub(crate) fn words(amount: i64) -> String {
+    const GROUPS: [&str; 6] = ["", " thousand ", " million ", " billion ", " trillion ", " quadrillion "];
+    let (dollars, cents) = (amount.unsigned_abs() / 100, amount.unsigned_abs() % 100);
+    let mut out = String::from(if amount < 0 { "minus " } else { "" });
+    for (power, name) in GROUPS.iter().enumerate().rev() {
+        let group = dollars / 1_000u64.pow(power as u32) % 1_000;
+        if group > 0 || (power, dollars) == (0, 0) {
+            out += &(small_words(group as usize) + name);
+        }
+    }
+    let plural = |n| if n == 1 { "" } else { "s" };
+    out += &format!(" dollar{} and {} cent{}", plural(dollars), small_words(cents as usize), plural(cents));
+    out[..1].make_ascii_uppercase();
+    out
+}
