@@ -26,6 +26,7 @@ mod depth;
 mod dialects;
 mod dropped_keys;
 mod foreign_keys;
+mod functions;
 mod gateways;
 mod hierarchies;
 mod inlining;
