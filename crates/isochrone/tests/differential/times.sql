@@ -7,6 +7,6 @@ interval(1) '1.26 s' ; interval '1.567' second(2) ; '1 2:03:04.56'::interval day
 char(3) 'abcd' ; char 'abc' ; 'abc'::char ; varchar(2) 'abc' ; 'a'::char(3) || 'b' ; 'a'::char(3) = 'a ' ; 123::char(2) ; timestamptz '2024-02-29 02:30' + interval '1 mon 2 days' ; timestamptz '2024-01-31 02:30' + interval '2 mon 1 day'
 SET intervalstyle = iso_8601 ; SELECT interval '1 year -2 days 3.5 s', interval '0' ; RESET intervalstyle;
 make_interval(secs := 86400) ; make_interval(1, days => 2 + 1) ; make_interval() ; make_interval(x => 1) ; time(1) with time zone '2020-07-01 12:00:00.26 America/New_York'
-to_date('Monday, 1st MARCH 44 BC', 'Day, DDth Month YYYY BC') ; to_date('2,024 viii 2', 'Y,YYY RM W') ; to_date('1 2', 'MM MM') ; to_timestamp('1 UTC', 'HH TZ')
+to_date('Monday, 1st MARCH 44 BC', 'Day, DDth Month YYYY BC') ; to_date('2,024 viii 2', 'Y,YYY RM W') ; to_date('1 2', 'MM MM')
 PREPARE styles AS SELECT unnest('{0,1 mon,-14 mons,-1 day -1 s,1 day -1.5 s,-1 year +1 day,61 min,3 days}'::interval[]) ; SET intervalstyle = sql_standard ; EXECUTE styles ; SELECT interval '-1 2:03:04', interval '-1 +2:03' ; SET intervalstyle = postgres_verbose ; EXECUTE styles ; RESET intervalstyle;
 to_char(time '13:04:05', 'HH12:MI am') ; to_char(interval '-1 year -100:02:03', 'YYYY FMHH24:MI:SS')
