@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{LazyLock, OnceLock};
 
 use isochrone_catalog::builtin::{Entry, added_entries, catalogs, entries, entry};
+use isochrone_plan::bind::{log_functions, waiting};
 use isochrone_types::function::{self, sets};
 use isochrone_types::types::ENUM_OIDS;
-use isochrone_types::{Datum, Type, aggregate, text};
+use isochrone_types::{Datum, Type, aggregate, cast, text};
 
 use crate::text_search::{PARSER_FUNCTIONS, TEMPLATE_FUNCTIONS};
 use crate::{ROLE_OID, Rows, SYSTEM_OID, Source};
@@ -41,10 +42,13 @@ fn is_callable(s: &Source, f: Entry) -> bool {
         f.text("prokind") == "w"
             || entry("pg_aggregate", f.oid("oid"))
                 .is_some_and(|a| a.text("aggkind") != "n" || args.is_empty())
-            || ["ts_stat", "ts_rewrite", "jsonb_populate_record_valid"].contains(&name)
+            || ["pg_typeof", "pg_collation_for", "enum_first", "enum_last", "enum_range"].contains(&name)
+            || name.starts_with("json") && name.contains("_record") && args.len() < 3
+            || waiting::exists(name, args.len())
+            || log_functions::find(name).is_some()
+            || matches!((&args[..], Type::from_sql_name(name)), ([from], Some(to)) if cast::is_recent(from, &to))
             || isochrone_catalog::extensions::BuiltInTrigger::from_oid(f.oid("oid")).is_some()
             || ["nextval", "currval", "setval", "lastval"].contains(&name)
-            || ["pg_advisory", "pg_try_advisory", "pg_sleep"].iter().any(|waits| name.starts_with(waits))
             || isochrone_catalog::large_objects::functions::find(name, args.len()).is_some()
             || function::resolve_function(name, &args).is_ok()
             || sets::resolve_set_function(name, &args).is_ok()

@@ -85,7 +85,7 @@ pub mod view;
 pub mod view_origins;
 pub mod view_target;
 mod virtual_columns;
-mod waiting;
+pub mod waiting;
 mod window;
 mod with;
 

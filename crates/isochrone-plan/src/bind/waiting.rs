@@ -17,6 +17,11 @@ pub(super) const CROSSTAB_ROWS: &str = "crosstab\0";
 
 const PIDS: Type = Type::Array(&Type::Int4);
 
+/// Is there a waiting function of this name with so many arguments?
+pub fn exists(name: &str, args: usize) -> bool {
+    signature(name, args).is_some()
+}
+
 /// The waiting function of this name with so many arguments.
 pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
     let size = |name, types: &'static [Type]| (WaitingCall::Size(name), types, Type::Int8);

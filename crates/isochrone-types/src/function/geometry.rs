@@ -77,7 +77,11 @@ fn transform<const OP: char>(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> 
             figures::circle(Circle { center: moved(center), radius })
         }
         Datum::Packed(kind, _) => {
-            let Chain { points, is_closed } = Chain::of(&a[0]);
+            let Chain { mut points, is_closed } = Chain::of(&a[0]);
+            // Of corners that become equal, the lower one gives the upper its signs of zero, as in PostgreSQL.
+            if *kind == Packed::Box {
+                points.reverse();
+            }
             of_points(*kind, is_closed, &Vec::from_iter(points.into_iter().map(moved)))
         }
         _ => Ok(Datum::Null),

@@ -1,5 +1,5 @@
-//! The functions and operators that nodes of cluster version 3 lack, which are called recent. A stored definition may use
-//! one only when no such node is left.
+//! The functions and operators that nodes of cluster version 3 lack, which are called recent. A stored
+//! definition may use one only when no such node is left.
 //!
 //! A recent function is considered only for a call that no other function fits. So it never changes what a
 //! call means, and never makes one ambiguous.
