@@ -280,7 +280,8 @@ impl Binder<'_> {
                 return Ok(self.operator("~", x, pattern)?.negated(negated));
             }
         };
-        let mut pattern = if escape.is_some() { self.call("like_escape", args)? } else { args.remove(0) };
+        let mut pattern =
+            if escape.is_some() { self.scalar_call("like_escape", args)? } else { args.remove(0) };
         self.note_operator(expr.span.end, symbol, Some(x.ty), [pattern.ty]);
         let symbol = self.collate_match(symbol, &mut x, &mut pattern, false)?;
         self.implied_operator(expr, symbol, x, pattern)

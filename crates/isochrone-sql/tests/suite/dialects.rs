@@ -113,6 +113,7 @@ async fn not_null_constraints_are_listed_only_under_18() {
 #[tokio::test]
 async fn nothing_new_is_stored_until_the_upgrade_is_finished() {
     let store = TestStore::upgrading(1).remove(0);
+    store.raise_version(3);
     let mut c = Client::new(&database_on(store.clone())).await;
     c.ok("create table t (id int primary key, j text, i interval)").await;
     c.ok("select json_value('1', '$'), uuidv7(), interval 'infinity'; update t set id = 1 returning old.id")

@@ -78,7 +78,7 @@ async fn only_postgresql_18_shows_its_functions() {
 #[tokio::test]
 async fn definitions_use_new_operators_only_after_the_upgrade() {
     let store = TestStore::upgrading(1).remove(0);
-    store.raise_version(isochrone_base::version::POSTGRES_18 - 1);
+    store.raise_version(3);
     let mut c = Client::new(&database_on(store.clone())).await;
     c.ok("create table t (n text); create view earlier as select point(1, 1) <-> point(2, 2)").await;
     let values = [
