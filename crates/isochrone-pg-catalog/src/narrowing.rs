@@ -123,6 +123,7 @@ fn named(table: &str, name: &str, names: &Names) -> Option<Vec<u32>> {
             let listed = builtin::entries("pg_type").filter(|entry| entry.text("typname") == name);
             all.extend(listed.map(|entry| entry.oid("oid")));
             all.extend(Type::all_scalar().filter(|ty| wanted.contains(&ty.name())).map(Type::oid));
+            all.extend(names.registry().tables().filter(|t| wanted.contains(&t.name)).map(|t| t.oid));
         }
         _ => all.extend(names.registry().tables().filter(|t| t.name == name).map(|t| t.oid)),
     }
