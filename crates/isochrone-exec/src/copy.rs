@@ -7,10 +7,13 @@
 //! [`LINE_BYTES_MAX`].
 
 mod binary;
+mod on_error;
 
 use isochrone_catalog::settings::parse_bool;
 use isochrone_types::text::write_text;
 use isochrone_types::{Datum, Encoding, Error, Settings, SqlState, Type};
+
+pub use self::on_error::{OnError, Verbosity};
 
 /// Longest line (csv: record) taken.
 pub const LINE_BYTES_MAX: usize = 64 << 20;
@@ -24,6 +27,10 @@ pub struct CopyOptions {
     pub delimiter: u8,
     /// What NULL looks like.
     pub null: String,
+    /// What stands for the default of a column.
+    pub default: Option<String>,
+    /// What becomes of rows with bad values.
+    pub on_error: OnError,
     /// A line of names comes first.
     pub header: bool,
     /// And it must match the columns.
@@ -67,6 +74,8 @@ impl Default for CopyOptions {
             csv: false,
             delimiter: b'\t',
             null: "\\N".to_string(),
+            default: None,
+            on_error: OnError::default(),
             header: false,
             header_match: false,
             quote: b'"',
@@ -138,8 +147,8 @@ impl CopyOptions {
         }
         for (name, value) in given {
             match name.as_str() {
-                "format" => {}
-                "delimiter" | "null" if self.binary => {
+                "format" | "on_error" | "reject_limit" | "log_verbosity" => {}
+                "delimiter" | "null" | "default" if self.binary => {
                     return Err(Error::syntax(format!(
                         "cannot specify {} in BINARY mode",
                         name.to_ascii_uppercase()
@@ -147,6 +156,7 @@ impl CopyOptions {
                 }
                 "delimiter" => self.delimiter = one_byte(name, value)?,
                 "null" => self.null = value.clone(),
+                "default" => self.default = Some(value.clone()),
                 "header" => {
                     if value == "match" {
                         if !from {
@@ -167,6 +177,10 @@ impl CopyOptions {
                 "encoding" => self.encoding = Some(Encoding::named(value)?),
                 other => return Err(Error::syntax(format!("option \"{other}\" not recognized"))),
             }
+        }
+        self.on_error = OnError::new(get("on_error"), get("reject_limit"), get("log_verbosity"), from)?;
+        if self.binary && self.on_error.ignores {
+            return Err(Error::syntax("only ON_ERROR STOP is allowed in BINARY mode"));
         }
         if self.binary && self.header {
             return Err(Error::unsupported("HEADER in BINARY mode"));
@@ -197,7 +211,33 @@ impl CopyOptions {
         if self.csv && self.delimiter == self.quote {
             return Err(Error::invalid_parameter("COPY delimiter and quote must be different"));
         }
-        Ok(())
+        self.check_default(from)
+    }
+
+    /// The marker of DEFAULT must be one field, and differ from that of NULL.
+    fn check_default(&self, from: bool) -> Result<(), Error> {
+        let Some(marker) = &self.default else { return Ok(()) };
+        if marker.contains(['\n', '\r']) {
+            return Err(Error::invalid_parameter(
+                "COPY default representation cannot use newline or carriage return",
+            ));
+        }
+        let has = |byte| marker.as_bytes().contains(&byte);
+        let refusals = [
+            (!from, "DEFAULT with COPY TO"),
+            (has(self.delimiter), "COPY delimiter inside the DEFAULT specification"),
+            (self.csv && has(self.quote), "COPY quote inside the DEFAULT specification"),
+            (*marker == self.null, "the same specification for NULL and DEFAULT"),
+        ];
+        refusals
+            .iter()
+            .find(|(applies, _)| *applies)
+            .map_or(Ok(()), |(_, what)| Err(Error::unsupported(*what)))
+    }
+
+    /// Is a field, as it stands in the data, the marker of DEFAULT?
+    fn is_default(&self, raw: &[u8]) -> bool {
+        self.default.as_ref().is_some_and(|marker| marker.as_bytes() == raw)
     }
 }
 
@@ -207,6 +247,8 @@ pub struct Fields {
     bytes: Vec<u8>,
     /// End of each field in `bytes`, and whether it is NULL.
     ends: Vec<(usize, bool)>,
+    /// Positions of the fields that are the marker of DEFAULT, in order.
+    defaults: Vec<usize>,
 }
 
 impl Fields {
@@ -224,6 +266,11 @@ impl Fields {
     pub fn get(&self, i: usize) -> Result<Option<&str>, Error> {
         // Escapes may have made other bytes than those that were received.
         self.bytes(i).map(utf8).transpose()
+    }
+
+    /// Does the i-th stand for the default of its column?
+    pub fn is_default(&self, i: usize) -> bool {
+        self.defaults.binary_search(&i).is_ok()
     }
 
     /// The i-th as it is; `None` is NULL.
@@ -410,6 +457,7 @@ impl CopyReader {
         }
         fields.bytes.clear();
         fields.ends.clear();
+        fields.defaults.clear();
         if self.options.csv {
             self.parse_csv(line, fields)
         } else {
@@ -470,6 +518,9 @@ impl CopyReader {
                 };
                 fields.bytes.push(byte);
             }
+            if self.options.is_default(&b[start..i]) {
+                fields.defaults.push(fields.len());
+            }
             let is_null = &b[start..i] == null;
             if is_null {
                 fields.bytes.truncate(out_start);
@@ -487,7 +538,7 @@ impl CopyReader {
         let o = &self.options;
         let mut i = 0;
         loop {
-            let out_start = fields.bytes.len();
+            let (start, out_start) = (i, fields.bytes.len());
             let mut quoted = false;
             let mut in_quotes = false;
             while i < b.len() && (in_quotes || b[i] != o.delimiter) {
@@ -504,6 +555,9 @@ impl CopyReader {
                     fields.bytes.push(c);
                     i += 1;
                 }
+            }
+            if o.is_default(&b[start..i]) {
+                fields.defaults.push(fields.len());
             }
             let nullable =
                 if quoted { o.force_null.has(fields.len()) } else { !o.force_not_null.has(fields.len()) };
@@ -522,17 +576,6 @@ impl CopyReader {
 
 fn bad_format(message: impl Into<String>) -> Error {
     Error::new(SqlState::BAD_COPY_FILE_FORMAT, message)
-}
-
-/// 22P04 unless the row has a field for each of the columns.
-pub fn check_count(fields: &Fields, columns: &[&str]) -> Result<(), Error> {
-    if fields.len() > columns.len() {
-        return Err(bad_format("extra data after last expected column"));
-    }
-    if fields.len() < columns.len() {
-        return Err(bad_format(format!("missing data for column \"{}\"", columns[fields.len()])));
-    }
-    Ok(())
 }
 
 /// 22P04 unless the header names the columns in their order.

@@ -48,7 +48,8 @@ pub(crate) async fn pg_stat_progress_copy(s: &Source<'_>) -> Rows {
         let copy = e.copy.filter(|_| s.names.sees_sessions_of(e.role))?;
         Some(row!(s; pid: e.pid, datid: s.names.database_oid(&e.database), datname: &e.database, relid: copy.table,
             command: if copy.from { "COPY FROM" } else { "COPY TO" }, type: "PIPE", bytes_processed: count(&copy.bytes),
-            bytes_total: 0i64, tuples_processed: count(&copy.rows), tuples_excluded: count(&copy.excluded)))
+            bytes_total: 0i64, tuples_processed: count(&copy.rows), tuples_excluded: count(&copy.excluded),
+            tuples_skipped: count(&copy.skipped)))
     });
     Ok(rows.collect())
 }

@@ -194,6 +194,8 @@ pub struct CopyProgress {
     pub rows: AtomicU64,
     /// Rows that WHERE left out.
     pub excluded: AtomicU64,
+    /// Rows that ON_ERROR left out. It stays 0 before cluster version 4.
+    pub skipped: AtomicU64,
 }
 
 /// How far the consumer of a slot has come: a row of `pg_stat_replication`.

@@ -31,11 +31,6 @@ fn field(bytes: &[u8], at: usize) -> Result<Option<(usize, bool)>, Error> {
 }
 
 impl CopyReader {
-    /// Are fields in their binary form?
-    pub fn is_binary(&self) -> bool {
-        self.options.binary
-    }
-
     pub(super) fn next_binary(&mut self, finished: bool, fields: &mut Fields) -> Result<bool, Error> {
         let incomplete = || if finished { Err(bad_format("unexpected EOF in COPY data")) } else { Ok(false) };
         if !self.begun {

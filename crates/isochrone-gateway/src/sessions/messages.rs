@@ -198,6 +198,35 @@ macro_rules! records {
     )*}};
 }
 
+/// In place of the byte that says whether a COPY is FROM: it is, and the number of skipped rows follows the
+/// other fields. This form belongs to cluster version 4.
+const COPY_WITH_SKIPPED: u8 = 2;
+
+impl Wire for CopyProgress {
+    fn put(&self, out: &mut Vec<u8>) {
+        let skipped = self.skipped.load(Relaxed);
+        out.push(if skipped > 0 { COPY_WITH_SKIPPED } else { self.from.into() });
+        self.table.put(out);
+        [&self.bytes, &self.rows, &self.excluded].into_iter().for_each(|count| count.put(out));
+        if skipped > 0 {
+            skipped.put(out);
+        }
+    }
+
+    fn get(r: &mut Reader) -> Decoded<Self> {
+        let form =
+            Some(r.u8()?).filter(|form| *form <= COPY_WITH_SKIPPED).ok_or(DecodeError::Invalid("copy"))?;
+        Ok(CopyProgress {
+            from: form > 0,
+            table: get(r)?,
+            bytes: get(r)?,
+            rows: get(r)?,
+            excluded: get(r)?,
+            skipped: if form == COPY_WITH_SKIPPED { get(r)? } else { AtomicU64::default() },
+        })
+    }
+}
+
 records! {
     SessionEntry {
         pid, user, role, database, application, client, encrypted, state, txn, deadlock_timeout, query,
@@ -205,7 +234,6 @@ records! {
         stream
     }
     StreamProgress { is_live, sent, written, flushed, applied, reply_time }
-    CopyProgress { from, table, bytes, rows, excluded }
     IndexProgress { table, index, online, rows }
     Lock { object, pid, mode, waiting_since }
     Report { members, waits }

@@ -220,6 +220,10 @@ impl Binder<'_> {
                 "setval, an advisory lock or a large object in the definition of a table",
             ));
         }
+        // The sequence of an identity column is part of its table.
+        if matches!(yields, Yields::Column(c) if c.is_identity() && c.default.as_deref() == Some(text)) {
+            self.permissions.denied = None;
+        }
         let mut draws = Vec::new();
         expr.rewrite(&mut |e| match e.kind {
             Kind::Col(col) => e.kind = Kind::Slot(col as usize),

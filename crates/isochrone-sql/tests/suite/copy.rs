@@ -151,3 +151,88 @@ async fn defaults_and_checks() {
         assert!(c.run(&format!("copy s (v) from stdin where {condition}")).await.contains("0A000"));
     }
 }
+
+/// Each of these makes the rows take another way: the loader, batches of inserts, routing, and one at a time.
+const WAYS: [(&str, &str); 4] = [
+    ("", ""),
+    ("", "alter table t add check (id > 0)"),
+    ("partition by range (id)", "create table part partition of t default"),
+    (
+        "",
+        "create function f() returns trigger language plpgsql as 'begin return new; end';
+        create trigger g before insert on t for each row execute function f()",
+    ),
+];
+
+#[tokio::test]
+async fn bad_rows_are_left_out_and_markers_become_defaults_on_every_way() {
+    let data = b"1\t\\D\t\\D\nx\ta\t7\n3\tlong\t7\n4\t\\\\D\t\\D\n5\t\\N\t9\n";
+    for (clause, more) in WAYS {
+        let mut c = Client::new(&database()).await;
+        let columns = "id int primary key, s varchar(3) default upper('def'), n serial";
+        c.ok(&format!("create table t ({columns}) {clause}; {more}")).await;
+        let out = c.copy(r"copy t from stdin (on_error ignore, reject_limit 2, default '\D')", data, 5).await;
+        assert!(out.contains("COPY 3"), "{out}");
+        assert_eq!(c.rows("select * from t order by id").await, ["1|DEF|1", r"4|\D|2", "5|∅|9"]);
+        c.ok("delete from t").await;
+        for (options, code) in
+            [("on_error ignore, reject_limit 1", "REJECT_LIMIT (1)"), ("on_error stop", "22P02")]
+        {
+            let out = c.copy(&format!(r"copy t from stdin ({options}, default '\D')"), data, 5).await;
+            assert!(out.contains(code), "{out}");
+        }
+        for (data, code) in [
+            (&b"1\ta\t1\n1\ta\t1\n"[..], "23505"),
+            (b"1\ta\t\\N\n", "23502"),
+            (b"1\ta\n", "22P04"),
+            (b"\\D\ta\t1\n", "22P04"),
+        ] {
+            let out = c.copy(r"copy t from stdin (on_error ignore, default '\D')", data, 5).await;
+            assert!(out.contains(code), "{out}");
+        }
+        assert_eq!(c.rows("select count(*) from t").await, ["0"]);
+    }
+}
+
+#[tokio::test]
+async fn domains_reject_rows_and_give_defaults() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create domain d as int not null default 7 check (10 / value > 0); create table t (id int, v d, s text)").await;
+    let copy = "copy t from stdin (format csv, on_error ignore, default 'D', force_null *)";
+    let out = c.copy(copy, b"1,D,\"D\"\n2,-1,\n3,,\n4,\"\",\n5,5,\"\"\n", 3).await;
+    assert!(out.contains("COPY 2"), "{out}");
+    assert_eq!(c.rows("select * from t order by id").await, ["1|7|D", "5|5|∅"]);
+    assert!(c.copy(copy, b"1,0,\n", 3).await.contains("22012"));
+    assert_eq!(c.copy("copy t (id, s) from stdin csv force not null *", b"6,\n", 3).await, "COPY 1");
+    c.ok("create materialized view m as select id, s = '' from t where id = 6").await;
+    assert_eq!(c.run("copy m to stdout").await, "6\tt\nCOPY 1\n");
+}
+
+#[tokio::test]
+async fn options_for_bad_rows_and_defaults_are_checked() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (id int)").await;
+    for (rest, code) in [
+        ("from stdin (on_error other)", "22023"),
+        ("from stdin (log_verbosity other)", "22023"),
+        ("from stdin (reject_limit 1)", "22023"),
+        ("from stdin (on_error ignore, reject_limit 0)", "22023"),
+        ("from stdin (on_error ignore, format binary)", "42601"),
+        ("from stdin (default 'D', format binary)", "42601"),
+        (r"from stdin (default '\N')", "0A000"),
+        ("from stdin (default 'a,b', format csv)", "0A000"),
+        ("to stdout (on_error stop)", "22023"),
+        ("to stdout (default 'D')", "0A000"),
+    ] {
+        assert!(c.run(&format!("copy t {rest}")).await.contains(code), "{rest}");
+    }
+}
+
+#[tokio::test]
+async fn a_marker_needs_the_privileges_of_its_default() {
+    let mut c = Client::new(&database()).await;
+    c.ok("create table t (a int generated always as identity, b serial); create role r").await;
+    c.ok("grant insert on t to r; set role r").await;
+    assert_eq!(c.copy("copy t from stdin (default 'D')", b"D\t1\n", 9).await, "COPY 1");
+    assert!(c.copy("copy t from stdin (default 'D')", b"1\tD\n", 9).await.contains("42501"));
+}

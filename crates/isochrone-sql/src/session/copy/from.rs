@@ -17,7 +17,7 @@ use isochrone_catalog::rows::check_forms;
 use isochrone_ddl::{Loader, Target};
 use isochrone_exec::constraints::checks::Checker;
 use isochrone_exec::constraints::claims::{AHEAD_BYTES, ANNOUNCED_KEYS_MAX};
-use isochrone_exec::copy::{CopyReader, Fields, check_count, check_header};
+use isochrone_exec::copy::{CopyReader, Fields, check_header};
 use isochrone_exec::{CopyBacklog, CopyStep, insert_each};
 use isochrone_gateway::journal::Journal;
 use isochrone_pgwire::face::Outcome;
@@ -31,11 +31,10 @@ use isochrone_syntax::builder;
 use isochrone_syntax::compile::check_list;
 use isochrone_syntax::parser::parse_stored_expression;
 use isochrone_syntax::stack::{Depth, Tree};
-use isochrone_types::binary::parse_binary;
-use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, SqlState, Type, fit};
 
 use super::copy_options;
+use super::values::{Converter, line_of};
 use crate::session::commands::constraints::check_deferred;
 use crate::session::commands::lookup::table_named;
 use crate::session::execute::inner::{query_rows, values_as};
@@ -73,6 +72,7 @@ pub struct CopyIn {
     columns: Vec<usize>,
     reader: CopyReader,
     fields: Fields,
+    converter: Converter,
     header: Option<bool>,
     way: Way,
     pending: Pending,
@@ -189,8 +189,10 @@ pub(crate) async fn copy_from(
         }
     };
     let n = columns.len();
+    let progress = session.ctx.activity.begins_copy(true, table.oid);
     session.copy = Some(Box::new(CopyIn {
-        progress: session.ctx.activity.begins_copy(true, table.oid),
+        converter: Converter::new(table.clone(), columns.clone(), &options, progress.clone()),
+        progress,
         filter,
         table,
         columns,
@@ -299,6 +301,7 @@ impl CopyIn {
     pub(crate) async fn finish(&mut self, session: &mut Session) -> Result<u64, Error> {
         self.take_rows(session, true).await?;
         self.write_taken(session, true).await?;
+        self.converter.finish(session);
         if let Way::Load { loader, .. } = &self.way {
             let bulk = loader.is_bulk();
             let ddl = &mut session.transaction().ddl;
@@ -355,29 +358,10 @@ impl CopyIn {
                 }
                 continue;
             }
-            // A line of no columns for a table of no columns, as PostgreSQL writes it.
-            if !(self.columns.is_empty() && fields.len() == 1) {
-                check_count(&fields, &names).map_err(|e| at_line(e, self, 0))?;
-            }
-            let mut values = Vec::with_capacity(self.columns.len());
-            for (i, at) in self.columns.iter().enumerate() {
-                let column = &self.table.columns[*at];
-                let place =
-                    || format!("{}, column {}", line_of(&self.table.name, self.reader.line()), column.name);
-                if self.reader.is_binary() {
-                    let value = fields.bytes(i).map(|b| parse_binary(&column.ty, b, &settings));
-                    values.push(value.transpose().map_err(|e| e.within(&place()))?.unwrap_or_default());
-                    continue;
-                }
-                let value = match fields.get(i).map_err(|e| at_line(e, self, 0))? {
-                    None => Datum::Null,
-                    Some(text) => parse_text(&column.ty, text, &settings).map_err(|e| {
-                        let short: String = text.chars().take(100).collect();
-                        e.within(&format!("{}: \"{short}\"", place()))
-                    })?,
-                };
-                values.push(value);
-            }
+            let Some(values) = self.converter.row(session, &settings, &fields, self.reader.line()).await?
+            else {
+                continue;
+            };
             if !self.passes_filter(session, &values).map_err(|e| at_line(e, self, 0))? {
                 self.progress.excluded.fetch_add(1, Relaxed);
                 continue;
@@ -488,10 +472,6 @@ impl CopyIn {
 /// Says which line an error is about.
 fn at_line(e: Error, copy: &CopyIn, ahead: u64) -> Error {
     e.within(&line_of(&copy.table.name, copy.reader.line() + ahead))
-}
-
-fn line_of(table: &str, line: u64) -> String {
-    format!("COPY {table}, line {line}")
 }
 
 /// The columns that a COPY means, in either direction: those named, or all that are not generated.

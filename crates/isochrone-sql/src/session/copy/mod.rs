@@ -2,6 +2,7 @@
 
 pub(crate) mod from;
 pub(crate) mod to;
+mod values;
 
 use isochrone_exec::copy::CopyOptions;
 use isochrone_syntax::ast::{CopyStatement, CopyValue};
@@ -23,7 +24,7 @@ pub(crate) fn copy_options(copy: &CopyStatement) -> Result<CopyOptions, Error> {
             }
         };
         let columns = match value {
-            CopyValue::AllColumns if name == "force_quote" => Vec::new(),
+            CopyValue::AllColumns => Vec::new(),
             CopyValue::Columns(columns) => columns.clone(),
             CopyValue::Text(column) => vec![column.clone()],
             _ => {

@@ -31,6 +31,11 @@ impl Notices {
         }
     }
 
+    /// Queues the one notice that sums up a statement, however many came before it.
+    pub fn push_summary(&mut self, message: String) {
+        self.queue.push(Notice::new("NOTICE", "00000", message));
+    }
+
     /// RAISE below the level of an error.
     pub fn raise(&mut self, severity: &'static str, fields: Error) {
         if self.raised_bytes > NOTICE_BYTES_MAX {

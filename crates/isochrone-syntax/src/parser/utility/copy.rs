@@ -57,6 +57,7 @@ impl Parser<'_> {
         let value = match self.key() {
             "," | ")" => CopyValue::None,
             "(" => CopyValue::Columns(self.bracketed_list(Self::plain_value)?),
+            _ if self.eat("default") => CopyValue::Text("default".to_owned()),
             _ if self.eat("*") => CopyValue::AllColumns,
             // Earlier releases needed no brackets. PostgreSQL parses the columns as options, and refuses them.
             _ if FORCES.iter().any(|(_, force)| *force == name.value) && self.is_ident() => {
@@ -76,9 +77,10 @@ impl Parser<'_> {
         } else if let Some(name) = self.eat_any(&["delimiter", "null", "quote", "escape", "encoding"]) {
             self.eat("as");
             (name, CopyValue::Text(self.string()?))
-        } else if self.eat("force quote *") {
-            ("force_quote", CopyValue::AllColumns)
         } else if let Some(name) = self.choose(&FORCES) {
+            if self.eat("*") {
+                return Ok(Some((Ident::at(name, span), CopyValue::AllColumns)));
+            }
             let columns = if self.is_lenient() && self.key() == "(" {
                 self.optional_columns()?
             } else {
