@@ -29,6 +29,14 @@ pub(crate) const PLAIN: [(u32, &str, &str); 6] = [
     (12_342, "C.UTF-8", "C.UTF-8"),
 ];
 
+/// Those that PostgreSQL 16 to 18 added: oid, name, and the locale of the provider `builtin`, or else ICU's root.
+/// A user's collation of such a name goes first.
+pub(crate) const RECENT: [(u32, &str, Option<&str>); 3] = [
+    (811, "pg_c_utf8", Some("C.UTF-8")),
+    (963, "unicode", None),
+    (6411, "pg_unicode_fast", Some("PG_UNICODE_FAST")),
+];
+
 /// The languages that are listed even if nothing uses them.
 pub(crate) const LISTED: &str =
     "und ar cs da de el en en-GB en-US es fi fr he hi hu it ja ko nb nl pl pt ro ru sv th tr uk vi zh";
@@ -99,6 +107,9 @@ impl Collation {
         let hashed = hash.finish() as u32 | 0xf000_0000;
         let (oid, name, locale) = match PLAIN.iter().find(|plain| plain.1.eq_ignore_ascii_case(name)) {
             Some(&(oid, name, locale)) => (oid, name, Locale::libc(locale, locale)?),
+            None if let Some(&(oid, name, locale)) = RECENT.iter().find(|recent| recent.1 == name) => {
+                (oid, name, locale.map_or_else(|| Locale::icu("und", true), Locale::builtin)?)
+            }
             None if !is_linguistic(name) => return Err(missing(name)),
             // Earlier releases stored any such name, so each must have an order.
             None if let Some(tag) = name.strip_suffix("-x-icu") => {
@@ -127,6 +138,11 @@ impl Collation {
     /// `None` for a user's.
     pub fn built_in_name(&self) -> Option<&str> {
         self.0.built_in_name.as_deref()
+    }
+
+    /// Is it a built-in one that cluster version 3 lacks?
+    pub fn is_recent(&self) -> bool {
+        RECENT.iter().any(|recent| recent.0 == self.oid())
     }
 
     /// Does it stand for the locale of the database?

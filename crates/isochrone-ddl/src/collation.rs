@@ -6,6 +6,7 @@ pub(crate) mod indexes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use isochrone_base::version::POSTGRES_18;
 use isochrone_catalog::Names;
 use isochrone_catalog::collations::{Collation, CollationDefinition, Locale};
 use isochrone_catalog::descriptor::TableDescriptor;
@@ -18,8 +19,8 @@ use crate::drop::{depended_on, described, drop_relations, remove_index};
 use crate::tables::{column, foreign_key};
 use crate::{DdlContext, objects, types, view};
 
-const ATTRIBUTES: [&str; 7] =
-    ["from", "locale", "lc_collate", "lc_ctype", "provider", "deterministic", "version"];
+const ATTRIBUTES: [&str; 8] =
+    ["from", "locale", "lc_collate", "lc_ctype", "provider", "deterministic", "rules", "version"];
 
 fn invalid(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_OBJECT_DEFINITION, message.into())
@@ -55,6 +56,16 @@ fn definition(names: &Names, attributes: &[DefinedAttribute]) -> Result<Collatio
             source if source.is_default() => return Err(invalid("collation \"default\" cannot be copied")),
             source => source.locale().clone(),
         },
+        (_, Some("icu")) if given.contains_key("rules") => {
+            return Err(Error::unsupported("a collation with rules"));
+        }
+        _ if given.contains_key("rules") => {
+            return Err(invalid("ICU rules cannot be specified unless locale provider is ICU"));
+        }
+        (_, Some("builtin")) => match Locale::builtin(&required("locale")?)? {
+            locale if is_deterministic => locale,
+            _ => return Err(Error::unsupported("a nondeterministic collation of this provider")),
+        },
         (_, Some("icu")) => Locale::icu(&required("locale")?, is_deterministic)?,
         (_, None | Some("libc")) => {
             let (collate, ctype) = (required("lc_collate")?, required("lc_ctype")?);
@@ -71,7 +82,11 @@ fn definition(names: &Names, attributes: &[DefinedAttribute]) -> Result<Collatio
 /// CREATE COLLATION.
 pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &Define) -> Result<(), Error> {
     objects::schema_for(ctx, &statement.name).await?;
-    let definition = Definition::Collation(definition(&ctx.names(), &statement.attributes)?);
+    let definition = definition(&ctx.names(), &statement.attributes)?;
+    if definition.locale.builtin_name().is_some() {
+        ctx.require_version(POSTGRES_18, "a collation of the provider builtin")?;
+    }
+    let definition = Definition::Collation(definition);
     objects::create(ctx, &statement.name, statement.if_not_exists, definition).await.map(drop)
 }
 

@@ -82,6 +82,7 @@ fn check_option(option: &DatabaseOption) -> Result<(), Error> {
             "lc_collate" | "lc_ctype" | "locale" | "icu_locale" | "locale_provider" | "collation_version",
             _,
         )
+        | ("builtin_locale" | "icu_rules", _)
         | ("strategy" | "tablespace" | "is_template" | "oid", _) => Ok(()),
         (name, _) => Err(Error::syntax(format!("option \"{name}\" not recognized"))),
     }

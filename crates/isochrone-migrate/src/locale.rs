@@ -47,7 +47,7 @@ impl Locale {
             bare => literal(&format!("{bare}.UTF-8")),
         };
         match self.provider.as_str() {
-            "b" => "LOCALE 'C.UTF-8'".to_owned(),
+            "b" => format!("LOCALE_PROVIDER builtin BUILTIN_LOCALE {}", literal(&self.name)),
             "i" => format!("LOCALE_PROVIDER icu ICU_LOCALE {}", literal(&self.name)),
             _ => format!("LC_COLLATE {} LC_CTYPE {}", in_utf8(&self.collate), in_utf8(&self.ctype)),
         }

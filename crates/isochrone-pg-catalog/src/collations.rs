@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_catalog::collations::Collation;
+use isochrone_catalog::collations::{Collation, Locale};
 use isochrone_catalog::oids::PG_COLLATION;
 use isochrone_catalog::registry::Found;
 use isochrone_catalog::snapshot::collations;
@@ -16,19 +16,27 @@ use crate::{ROLE_OID, Rows, Source};
 const UTF8: i32 = 6;
 
 pub(crate) fn pg_collation(s: &Source) -> Rows {
-    let listed = collations::listed(&s.names.snapshot).into_iter();
-    let rows =
-        listed.filter(|(oid, _)| builtin::entry("pg_collation", *oid).is_none()).map(|(oid, collation)| {
-            let (locale, object) = (collation.locale(), s.names.snapshot.objects.get(oid));
-            let (libc, icu) = (locale.libc_names(), locale.icu_name());
-            let recorded = object.and_then(|object| object.as_collation()).map(|c| c.version.clone());
-            row!(s; oid: oid, collname: s.names.collation_name(&collation),
+    let catalog = &s.names.snapshot;
+    let is_used =
+        |c: &Collation| catalog.tables_and_parts().any(|table| table.collations().any(|own| own == c));
+    let listed = collations::listed(catalog).into_iter().filter(|(oid, collation)| {
+        builtin::entry("pg_collation", *oid).is_none()
+            && (s.is_postgres_18() || !collation.is_recent() || is_used(collation))
+    });
+    let builtin_c = Locale::builtin("C")?;
+    let rows = listed.map(|(oid, collation)| {
+        let is_builtin_c = s.is_postgres_18() && collation.built_in_name() == Some("ucs_basic");
+        let (locale, object) = (if is_builtin_c { &builtin_c } else { collation.locale() }, catalog.objects.get(oid));
+        let (libc, name) = (locale.libc_names(), locale.icu_name().or(locale.builtin_name()));
+        let has_any_encoding = locale.icu_name().is_some() || object.is_some() && name == Some("C");
+        let recorded = object.and_then(|object| object.as_collation()).map(|c| c.version.clone());
+        row!(s; oid: oid, collname: s.names.collation_name(&collation),
             collnamespace: object.map_or(s.schema_oid("pg_catalog"), |object| object.schema),
-            collowner: object.map_or(ROLE_OID, |_| s.owner(oid)), collprovider: icu.map_or("c", |_| "i"),
-            collisdeterministic: locale.is_deterministic(), collencoding: icu.map_or(UTF8, |_| -1),
+            collowner: object.map_or(ROLE_OID, |_| s.owner(oid)), collprovider: locale.provider_letter(),
+            collisdeterministic: locale.is_deterministic(), collencoding: if has_any_encoding { -1 } else { UTF8 },
             collcollate: libc.map(|names| names[0]), collctype: libc.map(|names| names[1]),
-            colliculocale: icu, collversion: recorded.unwrap_or_else(|| locale.version()))
-        });
+            colliculocale: name, collversion: recorded.unwrap_or_else(|| locale.version()))
+    });
     Ok(rows.collect())
 }
 

@@ -52,12 +52,13 @@ pub(crate) fn pg_database(s: &Source) -> Rows {
     let rows = s.names.databases().into_iter().chain([("template0".into(), 4)]).map(|(name, oid)| {
         let catalog = s.names.catalog_of(oid);
         let [collate, ctype] = catalog.locale().and_then(Locale::libc_names).unwrap_or(["C"; 2]);
-        let icu = catalog.locale().and_then(Locale::icu_name);
+        let locale = catalog.locale().and_then(|locale| locale.icu_name().or(locale.builtin_name()));
         let version = catalog.objects.get(DEFAULT_OID).and_then(|c| c.as_collation()?.version.clone());
         row!(s; oid: oid, datname: &*name, datdba: catalog.owner(oid),
             datacl: catalog.shown_acl(oid, 0, s.names.alias.as_deref()),
-            encoding: UTF8, datlocprovider: icu.map_or("c", |_| "i"), datcollate: collate,
-            datctype: ctype, daticulocale: icu, datcollversion: version,
+            encoding: UTF8, datlocprovider: catalog.locale().map_or("c", Locale::provider_letter),
+            datcollate: collate,
+            datctype: ctype, daticulocale: locale, datcollversion: version,
             datistemplate: matches!(&*name, "template0" | "template1"),
             datallowconn: &*name != "template0", datconnlimit: -1, dattablespace: PG_DEFAULT)
     });

@@ -62,7 +62,7 @@ pub use extensions::{
 pub use like::like_range;
 pub(crate) use like::{like, literals};
 pub(crate) use regexp::pattern_outlines;
-pub use regexp::{ascii_pattern, regexp_matches};
+pub use regexp::{pattern_in, regexp_matches};
 use registry::{P, Sig};
 pub use strings::RESERVED;
 pub(crate) use to_char::read_standard;

@@ -39,18 +39,22 @@ pub(super) fn get_collation(r: &mut Reader) -> Result<Option<Collation>, DecodeE
 }
 
 fn put_locale(out: &mut Vec<u8>, locale: &Locale) {
-    put_flags(out, [locale.is_deterministic(), locale.libc_names().is_some()]);
+    put_flags(
+        out,
+        [locale.is_deterministic(), locale.libc_names().is_some(), locale.builtin_name().is_some()],
+    );
     locale.libc_names().into_iter().flatten().for_each(|name| put_str(out, name));
-    put_opt_str(out, locale.icu_name());
+    put_opt_str(out, locale.icu_name().or(locale.builtin_name()));
 }
 
 fn get_locale(r: &mut Reader) -> Result<Locale, DecodeError> {
-    let [is_deterministic, has_libc] = get_flags(r)?;
+    let [is_deterministic, has_libc, is_builtin] = get_flags(r)?;
     let libc = if has_libc { Some([get_str(r)?, get_str(r)?]) } else { None };
     match (get_opt_str(r)?, libc) {
+        (Some(name), libc) if is_builtin => Ok(Locale::builtin(&name).map_err(invalid)?.showing(libc)),
         (Some(tag), libc) => Ok(Locale::icu(&tag, is_deterministic).map_err(invalid)?.showing(libc)),
-        (None, Some([collate, ctype])) => Locale::libc(&collate, &ctype).map_err(invalid),
-        (None, None) => Err(invalid(())),
+        (None, Some([collate, ctype])) if !is_builtin => Locale::libc(&collate, &ctype).map_err(invalid),
+        (None, _) => Err(invalid(())),
     }
 }
 

@@ -4,14 +4,25 @@
 use isochrone_types::Error;
 use isochrone_types::strings::collation::{Collator, Letters, VERSION};
 
+/// The version of the order of the provider `builtin`, which is that of code points.
+const BUILTIN_VERSION: &str = "1";
+
 /// See the module.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Locale {
-    /// LC_COLLATE and LC_CTYPE. A collation of ICU has none.
+    /// LC_COLLATE and LC_CTYPE. A collation of another provider has none.
     libc: Option<[String; 2]>,
-    is_icu: bool,
+    provider: Provider,
     collator: Option<Collator>,
     letters: Option<Letters>,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+enum Provider {
+    Libc,
+    Icu,
+    /// With the name of its locale.
+    Builtin(String),
 }
 
 /// The language of a locale of the C library, such as `sv_SE.UTF-8`; 22023 for what looks like none.
@@ -35,17 +46,29 @@ impl Locale {
             _ => language(ctype)?.filter(Collator::has_dotless_i).map(Letters::Language),
         };
         let libc = Some([collate, ctype].map(str::to_owned));
-        Ok(Locale { libc, is_icu: false, collator: language(collate)?, letters })
+        Ok(Locale { libc, provider: Provider::Libc, collator: language(collate)?, letters })
     }
 
     /// One of the provider `icu`.
     pub fn icu(tag: &str, is_deterministic: bool) -> Result<Locale, Error> {
         let collator = Collator::new(tag, is_deterministic)?;
         let letters = Some(Letters::Language(collator.clone()));
-        Ok(Locale { libc: None, is_icu: true, collator: Some(collator), letters })
+        Ok(Locale { libc: None, provider: Provider::Icu, collator: Some(collator), letters })
     }
 
-    /// The same with the LC_COLLATE and LC_CTYPE that a database of ICU also shows.
+    /// One of the provider `builtin`. 42809 for a name that it does not have.
+    pub fn builtin(name: &str) -> Result<Locale, Error> {
+        let letters = Letters::of_builtin_locale(name)?;
+        let name = if letters == Letters::Simple { "C.UTF-8" } else { name };
+        Ok(Locale {
+            libc: None,
+            provider: Provider::Builtin(name.to_owned()),
+            collator: None,
+            letters: Some(letters),
+        })
+    }
+
+    /// The same with the LC_COLLATE and LC_CTYPE that a database of another provider also shows.
     pub fn showing(self, libc: Option<[String; 2]>) -> Locale {
         Locale { libc, ..self }
     }
@@ -57,7 +80,21 @@ impl Locale {
 
     /// The locale of ICU, if that is its provider.
     pub fn icu_name(&self) -> Option<&str> {
-        self.collator().filter(|_| self.is_icu).map(Collator::locale)
+        self.collator().filter(|_| self.provider == Provider::Icu).map(Collator::locale)
+    }
+
+    /// The locale of the provider `builtin`, if that is its provider.
+    pub fn builtin_name(&self) -> Option<&str> {
+        if let Provider::Builtin(name) = &self.provider { Some(name) } else { None }
+    }
+
+    /// Its provider, as `pg_collation` and `pg_database` show it.
+    pub fn provider_letter(&self) -> &'static str {
+        match self.provider {
+            Provider::Libc => "c",
+            Provider::Icu => "i",
+            Provider::Builtin(_) => "b",
+        }
     }
 
     /// Its order; `None` is that of code points.
@@ -70,6 +107,11 @@ impl Locale {
         self.letters.clone()
     }
 
+    /// The same as the locale of a database. There the C library's "C" knows all letters.
+    pub fn letters_as_default(&self) -> Option<Letters> {
+        self.letters().filter(|letters| *letters != Letters::Ascii || self.provider != Provider::Libc)
+    }
+
     /// Are only identical texts equal?
     pub fn is_deterministic(&self) -> bool {
         self.collator().is_none_or(Collator::is_deterministic)
@@ -77,6 +119,6 @@ impl Locale {
 
     /// The version of its order in this release.
     pub fn version(&self) -> Option<String> {
-        self.collator().map(|_| VERSION.to_owned())
+        self.collator().map(|_| VERSION).or(self.builtin_name().map(|_| BUILTIN_VERSION)).map(str::to_owned)
     }
 }

@@ -1,9 +1,10 @@
 //! Looks up collations.
 
+use isochrone_base::version::POSTGRES_18;
 use isochrone_syntax::ast::{Meaning, ObjectKind, ObjectName};
 use isochrone_syntax::name::Name;
 use isochrone_syntax::quote_ident;
-use isochrone_types::{Error, Type};
+use isochrone_types::{Error, Type, upgrade};
 
 use crate::Names;
 use crate::collations::{Collation, check_applies, is_plain, missing};
@@ -30,6 +31,9 @@ impl Names {
             .is_some_and(crate::schemas::is_temporary)
         {
             return Err(Error::unsupported("a temporary collation in a declaration"));
+        }
+        if collation.is_recent() {
+            upgrade::require(&**self.db.store(), POSTGRES_18, &format!("collation \"{}\"", name.name))?;
         }
         Ok(Some(collation).filter(|collation| !collation.is_default()))
     }

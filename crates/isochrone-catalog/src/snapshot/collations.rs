@@ -6,7 +6,7 @@ use isochrone_types::Type;
 use isochrone_types::strings::collation::Collator;
 
 use crate::CatalogSnapshot;
-use crate::collations::{Collation, DEFAULT_OID, LISTED, Locale, PLAIN, applies};
+use crate::collations::{Collation, DEFAULT_OID, LISTED, Locale, PLAIN, RECENT, applies};
 
 impl CatalogSnapshot {
     /// The locale of the database, unless that is "C".
@@ -30,6 +30,7 @@ impl CatalogSnapshot {
 pub fn listed(catalog: &CatalogSnapshot) -> BTreeMap<u32, Collation> {
     static ALWAYS: std::sync::LazyLock<Vec<Collation>> = std::sync::LazyLock::new(|| {
         let names = LISTED.split(' ').map(|tag| format!("{tag}-x-icu")).chain(PLAIN.map(|c| c.1.to_owned()));
+        let names = names.chain(RECENT.map(|c| c.1.to_owned()));
         names.filter_map(|name| Collation::built_in(&name).ok()).collect()
     });
     let defined = catalog.objects.all().filter_map(|object| Collation::of(object));

@@ -1,16 +1,19 @@
 //! The locale of a database.
 
-use isochrone_base::version::SCHEMA_FEATURES;
+use isochrone_base::version::{POSTGRES_18, SCHEMA_FEATURES};
 use isochrone_catalog::collations::{CollationDefinition, DEFAULT_OID, Locale};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::objects::{Definition, SchemaObject};
 use isochrone_catalog::{codec, store};
 use isochrone_syntax::ast::DatabaseOption;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::strings::collation::Letters;
 use isochrone_types::{Error, SqlState};
 
 use crate::DdlContext;
+
+/// The options that only one provider takes, each with that provider.
+const PROVIDER_OPTIONS: [(&str, &str); 3] =
+    [("builtin_locale", "builtin"), ("icu_locale", "icu"), ("icu_rules", "icu")];
 
 fn given<'a>(options: &'a [DatabaseOption], name: &str) -> Option<&'a str> {
     options.iter().rfind(|option| option.name == name)?.value.as_deref()
@@ -24,17 +27,34 @@ fn chosen(options: &[DatabaseOption], template: &Locale) -> Result<Locale, Error
     let ctype = given("lc_ctype").or(given("locale")).unwrap_or(ctype);
     let libc =
         Locale::libc(collate, ctype).map_err(|e| Error::new(SqlState::WRONG_OBJECT_TYPE, &e.message))?;
-    let is_icu = match given("locale_provider").map(str::to_ascii_lowercase).as_deref() {
-        None => template.icu_name().is_some(),
-        Some(provider @ ("icu" | "libc")) => provider == "icu",
-        Some(other) => return Err(super::invalid(format!("unrecognized locale provider: {other}"))),
+    let provider = match given("locale_provider") {
+        Some(name) => name.to_ascii_lowercase(),
+        None if template.icu_name().is_some() => "icu".to_owned(),
+        None if template.builtin_name().is_some() => "builtin".to_owned(),
+        None => "libc".to_owned(),
     };
-    match given("icu_locale").or(given("locale").or(template.icu_name()).filter(|_| is_icu)) {
-        Some(tag) if is_icu => Ok(Locale::icu(tag, true)?.showing(Some([collate, ctype].map(str::to_owned)))),
-        Some(_) => Err(super::invalid("ICU locale cannot be specified unless locale provider is ICU")),
-        None if is_icu => Err(Error::invalid_parameter("ICU locale must be specified")),
-        None => Ok(libc),
+    let foreign = PROVIDER_OPTIONS.iter().find(|(option, own)| given(option).is_some() && provider != *own);
+    if let Some((option, own)) = foreign {
+        let option = option.to_ascii_uppercase();
+        return Err(super::invalid(format!("{option} cannot be specified unless locale provider is {own}")));
     }
+    let name = |option, inherited| {
+        let missing = || {
+            Error::invalid_parameter(format!(
+                "LOCALE or {} must be specified",
+                str::to_ascii_uppercase(option)
+            ))
+        };
+        given(option).or(given("locale")).or(inherited).ok_or_else(missing)
+    };
+    let locale = match &*provider {
+        "libc" => return Ok(libc),
+        "icu" if given("icu_rules").is_some() => return Err(Error::unsupported("ICU_RULES")),
+        "icu" => Locale::icu(name("icu_locale", template.icu_name())?, true)?,
+        "builtin" => Locale::builtin(name("builtin_locale", template.builtin_name())?)?,
+        other => return Err(super::invalid(format!("unrecognized locale provider: {other}"))),
+    };
+    Ok(locale.showing(Some([collate, ctype].map(str::to_owned))))
 }
 
 /// Gives a new database, which is a copy of its template so far, the locale that the options ask for.
@@ -46,9 +66,10 @@ pub(crate) fn set_locale(
     let catalog = ctx.root().of(database);
     let template = catalog.locale().cloned().map_or_else(|| Locale::libc("C", "C"), Ok)?;
     let (locale, version) = (chosen(options, &template)?, given(options, "collation_version"));
-    // The default collation knows all letters, even under "C".
-    let effect =
-        |l: &Locale| (l.collator().cloned(), l.letters().filter(|letters| *letters != Letters::Ascii));
+    if locale.builtin_name().is_some() {
+        ctx.require_version(POSTGRES_18, "a database of the provider builtin")?;
+    }
+    let effect = |l: &Locale| (l.collator().cloned(), l.letters_as_default());
     let is_alike = effect(&locale) == effect(&template);
     if locale == template && version.is_none() || is_alike && !ctx.store().has_version(SCHEMA_FEATURES) {
         return Ok(());

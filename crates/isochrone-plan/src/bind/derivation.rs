@@ -214,6 +214,8 @@ impl Binder<'_> {
         };
         if collation.built_in_name().is_none() {
             self.note(name.span, Binding::Object(collation.oid()));
+        } else if collation.is_recent() {
+            self.require_postgres_18(&format!("collation \"{}\"", name.name))?;
         }
         Ok(collation)
     }

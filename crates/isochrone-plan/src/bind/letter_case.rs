@@ -5,7 +5,7 @@
 //! follow only the language of the call or the database.
 
 use isochrone_catalog::collations::applies;
-use isochrone_types::strings::collation::{Case, Letters};
+use isochrone_types::strings::collation::{Alphabet, Case, Letters};
 use isochrone_types::{Error, Type};
 
 use super::Binder;
@@ -46,8 +46,7 @@ impl Binder<'_> {
         }
         let operands = self.collations.operands.as_ref();
         let Some(collation) = operands.and_then(Derived::first).filter(|c| !c.is_default()) else {
-            let letters = self.catalog.names()?.snapshot.locale()?.letters();
-            return letters.filter(|letters| *letters != Letters::Ascii);
+            return self.catalog.names()?.snapshot.locale()?.letters_as_default();
         };
         let letters = collation.locale().letters().filter(|_| !self.disregards_collation())?;
         let is_inherited = || {
@@ -56,6 +55,7 @@ impl Binder<'_> {
         };
         let is_in_effect = self.routine_at_hand().is_none_or(|routine| !routine.keeps_earlier_results())
             || collation.built_in_name().is_none()
+            || collation.is_recent()
             || is_inherited();
         is_in_effect.then_some(letters)
     }
@@ -82,9 +82,10 @@ impl Binder<'_> {
             return Ok(());
         }
         self.require_deterministic(Type::Text, "regular expressions")?;
-        if self.letters(text) == Some(Letters::Ascii) {
+        let alphabet = self.letters(text).map(|letters| letters.alphabet()).unwrap_or_default();
+        if alphabet != Alphabet::Usual {
             let ty = text_like(pattern.ty);
-            *pattern = Collated::AsciiPattern.of(self.coerce(pattern.clone(), ty)?, ty);
+            *pattern = Collated::Pattern(alphabet).of(self.coerce(pattern.clone(), ty)?, ty);
         }
         Ok(())
     }
@@ -122,6 +123,7 @@ impl Binder<'_> {
         let Some(letters) = self.letters(text.ty) else { return Ok(op) };
         let case = match &letters {
             Letters::Language(language) if language.has_usual_i() => Case::Matched,
+            Letters::Simple | Letters::Full => Case::Matched,
             _ => Case::Lower,
         };
         let own = if matches!(text.ty, Type::Varchar(_) | Type::Unknown) { Type::Text } else { text.ty };

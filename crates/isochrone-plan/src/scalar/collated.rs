@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use isochrone_types::containers::record;
-use isochrone_types::function::ascii_pattern;
-use isochrone_types::strings::collation::{Case, Collator, Letters, Order, key_type};
+use isochrone_types::function::pattern_in;
+use isochrone_types::strings::collation::{Alphabet, Case, Collator, Letters, Order, key_type};
 use isochrone_types::{Datum, Error, Settings, Type};
 
 use crate::expr::{Expr, Function, Kind};
@@ -20,8 +20,8 @@ pub enum Collated {
     Unkeyed,
     /// `upper`, `lower` or `initcap`.
     Case(Case, Letters),
-    /// A regular expression in which only ASCII characters have a case or belong to a class.
-    AsciiPattern,
+    /// A regular expression with another alphabet than the usual one.
+    Pattern(Alphabet),
 }
 
 impl PartialEq for Collated {
@@ -29,7 +29,8 @@ impl PartialEq for Collated {
         match (self, other) {
             (Self::SortKey(a, _), Self::SortKey(b, _)) | (Self::Keyed(a), Self::Keyed(b)) => a == b,
             (Self::Case(a, x), Self::Case(b, y)) => a == b && x == y,
-            (Self::Unkeyed, Self::Unkeyed) | (Self::AsciiPattern, Self::AsciiPattern) => true,
+            (Self::Pattern(a), Self::Pattern(b)) => a == b,
+            (Self::Unkeyed, Self::Unkeyed) => true,
             _ => false,
         }
     }
@@ -66,7 +67,7 @@ impl Collated {
             Collated::Keyed(order) => record::keyed(order.key(value, settings)?, value.clone()),
             Collated::Unkeyed => Ok(record::unkeyed(value).clone()),
             Collated::Case(case, letters) => letters.map(*case, value, settings),
-            Collated::AsciiPattern => ascii_pattern(value),
+            Collated::Pattern(alphabet) => pattern_in(*alphabet, value),
         }
     }
 
@@ -99,8 +100,9 @@ pub fn is_versioned(e: &Expr) -> bool {
     let has_language = |call: &Arc<isochrone_catalog::call::Call>| {
         call.names.snapshot.collator(call.collation.as_ref(), Type::Text).is_some()
     };
-    parts(e).is_some_and(|(f, _)| !matches!(f, Collated::AsciiPattern | Collated::Case(_, Letters::Ascii)))
-        || crate::bind::routine::called(e).is_some_and(has_language)
+    parts(e).is_some_and(|(f, _)| {
+        !matches!(f, Collated::Pattern(Alphabet::Ascii) | Collated::Case(_, Letters::Ascii))
+    }) || crate::bind::routine::called(e).is_some_and(has_language)
 }
 
 /// The sort key of a value. Without an order, that is the value.

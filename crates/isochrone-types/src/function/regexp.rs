@@ -3,6 +3,7 @@
 use super::args::*;
 use super::registry::*;
 use crate::recent::Recent;
+use crate::strings::collation::Alphabet;
 use crate::strings::regex::{Groups, Options, Regex};
 use crate::{Datum, Error, EvalContext, Interrupt, Result, SqlState, Type};
 
@@ -12,24 +13,29 @@ thread_local! {
     static CACHE: Recent<(String, Options, Regex), 32> = const { Recent::new() };
 }
 
-/// A pattern, or each of an array, as a row that also says that only ASCII characters have a case or belong
-/// to a class. The functions here take such a row in place of the text.
-pub fn ascii_pattern(pattern: &Datum) -> Result<Datum> {
+/// A pattern, or each of an array, as a row that also has its alphabet. The functions here take such a row in
+/// place of the text.
+pub fn pattern_in(alphabet: Alphabet, pattern: &Datum) -> Result<Datum> {
     match pattern {
         Datum::Null => Ok(Datum::Null),
         Datum::Array(all) => {
-            Ok(Datum::array(crate::Type::Record, all.items.iter().map(ascii_pattern).collect::<Result<_>>()?))
+            let rows = all.items.iter().map(|item| pattern_in(alphabet, item));
+            Ok(Datum::array(crate::Type::Record, rows.collect::<Result<_>>()?))
         }
-        _ => crate::containers::record::stored(crate::Type::Record, vec![pattern.clone(), Datum::Bool(true)]),
+        _ => crate::containers::record::stored(
+            crate::Type::Record,
+            vec![pattern.clone(), Datum::Int2(alphabet as i16)],
+        ),
     }
 }
 
-/// The text of a pattern, and the options with what [`ascii_pattern`] has added.
+/// The text of a pattern, and the options with what [`pattern_in`] has added.
 fn unpacked(pattern: &Datum, options: Options) -> Result<(&str, Options)> {
-    Ok(match pattern {
-        Datum::Record(row) => (text(row.get(0))?, Options { ascii: row.get(1).is_true(), ..options }),
-        _ => (text(pattern)?, options),
-    })
+    let Datum::Record(row) = pattern else { return Ok((text(pattern)?, options)) };
+    let is_named =
+        |alphabet: &Alphabet| matches!(row.get(1), Datum::Int2(number) if *number == *alphabet as i16);
+    let alphabet = Alphabet::ALL.into_iter().find(is_named).unwrap_or_default();
+    Ok((text(row.get(0))?, Options { alphabet, ..options }))
 }
 
 /// See [`crate::strings::regex::outline`].

@@ -19,7 +19,7 @@ use icu_collator::CollatorBorrowed;
 use icu_locale_core::LanguageIdentifier;
 use unicode_normalization::char::is_combining_mark;
 
-pub use self::letters::{Case, Letters};
+pub use self::letters::{Alphabet, Case, Letters};
 pub use self::search::Search;
 use crate::containers::array::{Array, Items};
 use crate::containers::record;

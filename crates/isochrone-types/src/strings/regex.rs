@@ -25,7 +25,9 @@ mod tests;
 use machine::{Behind, DEAD, Kinds, Machine};
 use parse::Count;
 use plan::{BACK, Node, Op, SHORTEST};
-use set::{CharSet, Partition, class};
+use set::{CharSet, Partition, class, posix_class, unicode_class};
+
+use crate::strings::collation::Alphabet;
 
 /// Deepest nesting of brackets. More is 2201B.
 const DEPTH_MAX: usize = 200;
@@ -45,14 +47,25 @@ pub(crate) struct Options {
     pub expanded: bool,
     /// Every character is itself.
     pub literal: bool,
-    /// Only ASCII characters have a case or belong to a class.
-    pub ascii: bool,
+    /// Which characters have a case or belong to a class.
+    pub alphabet: Alphabet,
 }
 
 impl Options {
     /// The class of a name, as in `[[:alpha:]]`. The control characters are the same under all collations.
     fn class(self, name: &str) -> Option<CharSet> {
-        class(name).map(|set| if self.ascii && name != "cntrl" { set.ascii_part() } else { set.clone() })
+        match self.alphabet {
+            Alphabet::Ascii if name != "cntrl" => class(name).map(CharSet::ascii_part),
+            Alphabet::Usual | Alphabet::Ascii => class(name).cloned(),
+            Alphabet::Posix => posix_class(name).or_else(|| class(name)).cloned(),
+            Alphabet::Unicode => {
+                unicode_class(name).or_else(|| posix_class(name)).or_else(|| class(name)).cloned()
+            }
+        }
+    }
+
+    fn is_ascii(self) -> bool {
+        self.alphabet == Alphabet::Ascii
     }
 
     /// Sets what a letter stands for; `false` for a letter that is none. 0A000 for other kinds of expressions.
@@ -120,7 +133,7 @@ impl Regex {
         }
         let search = RefCell::new(Machine::new(&parsed.ast, true, &partition)?);
         let (root, groups, insensitive) = (plan::plan(&parsed.ast), parsed.groups, parsed.insensitive);
-        Ok(Regex { root, search, looks, partition, kinds, groups, insensitive, ascii: options.ascii })
+        Ok(Regex { root, search, looks, partition, kinds, groups, insensitive, ascii: options.is_ascii() })
     }
 
     /// Is there a match anywhere?

@@ -25,6 +25,26 @@ pub enum Letters {
     Full,
 }
 
+/// Which characters have a case in a regular expression, and which belong to its classes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub enum Alphabet {
+    /// All, as the C library has them.
+    #[default]
+    Usual,
+    /// Only those of ASCII.
+    Ascii,
+    /// All, by Unicode's properties, with the digits and the punctuation of POSIX.
+    Posix,
+    /// All, by Unicode's properties.
+    Unicode,
+}
+
+impl Alphabet {
+    /// All of them, in the order of their numbers.
+    pub(crate) const ALL: [Alphabet; 4] =
+        [Alphabet::Usual, Alphabet::Ascii, Alphabet::Posix, Alphabet::Unicode];
+}
+
 /// A change of case.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Case {
@@ -114,6 +134,16 @@ impl Letters {
                 let message = format!("invalid locale name \"{name}\" for builtin provider");
                 Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message))
             }
+        }
+    }
+
+    /// The alphabet of regular expressions that goes with them.
+    pub fn alphabet(&self) -> Alphabet {
+        match self {
+            Letters::Ascii => Alphabet::Ascii,
+            Letters::Language(_) => Alphabet::Usual,
+            Letters::Simple => Alphabet::Posix,
+            Letters::Full => Alphabet::Unicode,
         }
     }
 

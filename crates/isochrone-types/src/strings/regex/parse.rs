@@ -251,7 +251,7 @@ impl Parser {
 
     fn set(&mut self, mut set: CharSet) -> Rc<Ast> {
         if self.options.insensitive {
-            set.add_cases(self.options.ascii);
+            set.add_cases(self.options.is_ascii());
         }
         self.add_set(set)
     }
@@ -543,7 +543,7 @@ impl Parser {
             set.add_range(from, to);
         }
         if self.options.insensitive {
-            set.add_cases(self.options.ascii);
+            set.add_cases(self.options.is_ascii());
         }
         Ok(self.add_set(if complement { self.but(&set) } else { set }))
     }

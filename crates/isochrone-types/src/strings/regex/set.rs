@@ -2,6 +2,9 @@
 
 use std::sync::LazyLock;
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
+
 use crate::strings::unicode;
 
 const LAST: u32 = char::MAX as u32;
@@ -135,12 +138,28 @@ fn is_graph(c: char) -> bool {
     !c.is_control() && !unicode::is_whitespace(c)
 }
 
-macro_rules! classes {
-    ($($name:literal $static:ident $test:expr;)*) => {
-        $(static $static: LazyLock<CharSet> = LazyLock::new(|| CharSet::by($test));)*
+fn is_in(group: GeneralCategoryGroup, c: char) -> bool {
+    group.contains(CodePointMapData::<GeneralCategory>::new().get(c))
+}
 
-        /// The class of a name, as in `[[:alpha:]]`.
-        pub(super) fn class(name: &str) -> Option<&'static CharSet> {
+fn is_decimal(c: char) -> bool {
+    is_in(GeneralCategoryGroup::DecimalNumber, c)
+}
+
+fn is_punctuation(c: char) -> bool {
+    is_in(GeneralCategoryGroup::Punctuation, c)
+}
+
+fn is_assigned_graph(c: char) -> bool {
+    is_graph(c) && !is_in(GeneralCategoryGroup::Unassigned, c)
+}
+
+/// Defines a function that gives the class of a name, as in `[[:alpha:]]`.
+macro_rules! classes {
+    ($(#[$doc:meta])* $function:ident: $($name:literal $static:ident $test:expr;)*) => {
+        $(#[$doc])*
+        pub(super) fn $function(name: &str) -> Option<&'static CharSet> {
+            $(static $static: LazyLock<CharSet> = LazyLock::new(|| CharSet::by($test));)*
             match name {
                 $($name => Some(&$static),)*
                 _ => None,
@@ -150,6 +169,8 @@ macro_rules! classes {
 }
 
 classes! {
+    /// The usual classes.
+    class:
     "alnum" ALNUM is_alnum;
     "alpha" ALPHA is_alpha;
     "ascii" ASCII |c| c.is_ascii();
@@ -164,6 +185,28 @@ classes! {
     "upper" UPPER unicode::is_uppercase;
     "word" WORD |c| is_alnum(c) || c == '_';
     "xdigit" XDIGIT |c| c.is_ascii_hexdigit();
+}
+
+classes! {
+    /// Where those of the built-in locale `C.UTF-8` differ from the usual ones.
+    posix_class:
+    "alnum" ALNUM |c| unicode::is_alphabetic(c) || c.is_ascii_digit();
+    "alpha" ALPHA unicode::is_alphabetic;
+    "blank" BLANK |c| c == '\t' || c == ' ';
+    "graph" GRAPH is_assigned_graph;
+    "print" PRINT |c| is_assigned_graph(c) || is_in(GeneralCategoryGroup::SpaceSeparator, c);
+    "punct" PUNCT |c| (is_punctuation(c) || is_in(GeneralCategoryGroup::Symbol, c)) && !unicode::is_alphabetic(c);
+    "space" SPACE unicode::is_whitespace;
+    "word" WORD |c| unicode::is_alphabetic(c) || c.is_ascii_digit() || c == '_';
+}
+
+classes! {
+    /// Where those of `PG_UNICODE_FAST` differ from those of `C.UTF-8`.
+    unicode_class:
+    "alnum" ALNUM |c| unicode::is_alphabetic(c) || is_decimal(c);
+    "digit" DIGIT is_decimal;
+    "punct" PUNCT is_punctuation;
+    "word" WORD |c| unicode::is_alphabetic(c) || is_decimal(c) || c == '_';
 }
 
 /// Characters that no set of an expression tells apart have one number.
