@@ -11,6 +11,7 @@
 
 mod checks;
 mod definition;
+mod extra_checks;
 mod frequent;
 pub mod history;
 mod listed;
@@ -34,6 +35,7 @@ use isochrone_types::{
 use sha2::{Digest, Sha256};
 
 use definition::{Context, Effect, Setting};
+pub use extra_checks::{ExtraCheck, ExtraChecks};
 use frequent::Frequent;
 pub use listed::Listed;
 use table::find;
@@ -171,6 +173,11 @@ impl Settings {
 
     fn value(&self, setting: &Setting) -> &str {
         self.current.get(setting.name).map_or(setting.default, String::as_str)
+    }
+
+    /// 22023 unless a known setting takes this value.
+    pub fn check_value(name: &str, value: &str) -> Result<(), Error> {
+        find(name).map_or(Ok(()), |setting| setting.normalise(setting.default, value).map(drop))
     }
 
     /// The names, values and descriptions that SHOW ALL lists.

@@ -6,7 +6,7 @@ use isochrone_types::search::text_search::built_in::configuration_named;
 use isochrone_types::{Encoding, Error, SqlState, TimeZone};
 
 use super::definition::Setting;
-use super::units::{Unit, show_integer};
+use super::units::{Unit, parse_integer, show_integer};
 use super::words::{Freshness, merge_date_style, parse_freshness};
 use crate::setting_text::split_path;
 
@@ -69,6 +69,15 @@ pub(super) fn text_search_config(setting: &Setting, _: &str, value: &str) -> Res
 
 pub(super) fn relation_kinds(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {
     accept_if(split_path(value).iter().all(|kind| kind == "view" || kind == "foreign-table"), setting, value)
+}
+
+pub(super) fn extra_checks(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {
+    accept_if(super::ExtraChecks::parse(value).is_some(), setting, value)
+}
+
+/// A ring of buffers has at least 128 kB, unless it has no limit.
+pub(super) fn buffer_usage_limit(setting: &Setting, _: &str, value: &str) -> Result<String, Error> {
+    accept_if(!matches!(parse_integer(value, setting.unit), Ok(1..128)), setting, value)
 }
 
 /// As in PostgreSQL, 0 selects the default, and SHOW gives the value in effect.

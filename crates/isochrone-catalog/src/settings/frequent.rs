@@ -25,6 +25,8 @@ pub(super) struct Frequent {
     is_replica: bool,
     freshness: Freshness,
     logging: Logging,
+    extra_errors: super::ExtraChecks,
+    extra_warnings: super::ExtraChecks,
     dialect: Dialect,
 }
 
@@ -33,7 +35,10 @@ impl Frequent {
         let get = |name: &str| values.get(name).map(String::as_str);
         let timeout = |name| get(name).and_then(parse_ms).filter(|ms| *ms > 0).map(Duration::from_millis);
         let level = get("default_transaction_isolation");
+        let checks = |name| get(name).and_then(super::ExtraChecks::parse).unwrap_or_default();
         Frequent {
+            extra_errors: checks("plpgsql.extra_errors"),
+            extra_warnings: checks("plpgsql.extra_warnings"),
             statement_timeout: timeout("statement_timeout"),
             transaction_timeout: timeout("transaction_timeout"),
             idle_in_transaction_timeout: timeout("idle_in_transaction_session_timeout"),
@@ -56,6 +61,16 @@ impl Settings {
     /// `postgres_version`.
     pub fn dialect(&self) -> Dialect {
         self.frequent.dialect
+    }
+
+    /// `plpgsql.extra_errors`.
+    pub fn extra_errors(&self) -> super::ExtraChecks {
+        self.frequent.extra_errors
+    }
+
+    /// `plpgsql.extra_warnings`.
+    pub fn extra_warnings(&self) -> super::ExtraChecks {
+        self.frequent.extra_warnings
     }
 
     /// `statement_timeout`, if set.

@@ -7,6 +7,7 @@ mod client;
 mod diagnostics;
 mod own;
 mod planner;
+mod recent;
 mod resources;
 mod server;
 mod trigrams;
@@ -37,6 +38,7 @@ pub(super) static ALL: LazyLock<Vec<(&Setting, &str)>> = LazyLock::new(|| {
         diagnostics::CATEGORIES,
         own::CATEGORIES,
         planner::CATEGORIES,
+        recent::CATEGORIES,
         resources::CATEGORIES,
         server::CATEGORIES,
         trigrams::CATEGORIES,

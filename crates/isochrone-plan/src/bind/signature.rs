@@ -39,6 +39,11 @@ pub fn row_type(table: &Name, names: &Names) -> Result<Type, Error> {
     names.find_type(table).ok_or_else(|| names.missing(table))
 }
 
+/// The array for `%TYPE[]` or `%ROWTYPE[]`. That of an array is the same type.
+pub fn array_type(element: Type) -> Result<Type, Error> {
+    Ok(super::containers::array_over(element)?.with_typmod(element.typmod()))
+}
+
 /// A type, a pseudo-type, or `table.column%TYPE`.
 pub fn declared_type(written: &DeclaredType, names: &Names, settings: &Settings) -> Result<Declared, Error> {
     let mut parts: Vec<String> = match written {

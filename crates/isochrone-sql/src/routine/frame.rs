@@ -295,6 +295,9 @@ impl<'a> Frame<'a> {
             let nulls = record::of_type(ty, vec![Datum::Null; settings.catalog.fields(ty)?.len()], settings)?;
             return self.put(*slot, nulls);
         }
+        if row.is_some() {
+            self.check_value_count(targets, fields.len())?;
+        }
         let row = row.unwrap_or_else(|| vec![Datum::Null; fields.len()]);
         if let [target] = targets
             && target.path.is_empty()

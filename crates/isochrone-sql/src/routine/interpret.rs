@@ -6,6 +6,7 @@ use std::sync::Arc;
 use isochrone_base::memory::Account;
 use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Declared;
+use isochrone_catalog::settings::ExtraCheck;
 use isochrone_catalog::variables::{Transition, with_collations};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{Ident, Utility};
@@ -55,6 +56,7 @@ pub(crate) fn invoke<'a>(
 pub(crate) fn validate(session: &mut Session, call: &Call, text: &str) -> Result<(), Error> {
     let program = plpgsql::compile(call, true, &session.names(), session.settings())
         .map_err(|e| raise::locate(e, &call.routine.body, text))?;
+    super::extra_checks::check_shadowing(session, &program)?;
     if call.routine.plpgsql || call.routine.types().any(|ty| matches!(ty, Declared::Any(..))) {
         return Ok(());
     }
@@ -278,6 +280,7 @@ impl<'a> Frame<'a> {
                 let value = match caught.and_then(|slot| c.caught.get_mut(&slot)) {
                     Some((e, _)) => (raise::item(e, item).into(), Type::Text),
                     None if *item == "row_count" => (Datum::Int8(self.row_count as i64), Type::Int8),
+                    None if *item == "pg_routine_oid" => (Datum::Oid(self.call.routine.oid), Type::Oid),
                     None if let Runner::Session(s) = &self.runner => {
                         (s.nesting.calls.describe(&self.call.names).into(), Type::Text)
                     }
@@ -354,9 +357,11 @@ impl<'a> Frame<'a> {
 
     async fn run_into(&mut self, query: &Query, into: &[Target], strict: bool) -> Result<(), Error> {
         let is_static = matches!(query, Query::Static(_));
-        let mut answer =
-            self.query(query, usize::from(is_static || !into.is_empty()) + usize::from(strict)).await?;
-        let row = answer.rows.pop_last();
+        let counts = is_static && !into.is_empty() && self.checks(ExtraCheck::TooManyRows);
+        let wanted = usize::from(is_static || !into.is_empty()) + usize::from(strict || counts);
+        let mut answer = self.query(query, wanted).await?;
+        let has_second = counts && answer.rows.len() > 1;
+        let row = if has_second { Some(answer.rows.take_row(0)?) } else { answer.rows.pop_last() };
         if is_static && let Some(outputs) = answer.outputs() {
             let mut targets = Vec::new();
             for used in outputs {
@@ -390,11 +395,21 @@ impl<'a> Frame<'a> {
             }
             _ if into.is_empty() => Ok(()),
             (None, _) => Err(Error::syntax("INTO used with a command that cannot return data")),
-            (_, 0) if strict => Err(Error::new(SqlState::NO_DATA_FOUND, "query returned no rows")),
+            (_, 0) if strict => self.fail_strictly(
+                Error::new(SqlState::NO_DATA_FOUND, "query returned no rows"),
+                &answer,
+                is_static,
+            ),
             (_, 2..) if strict || is_static && answer.is_change() => {
-                Err(Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row"))
+                let error = Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row");
+                self.fail_strictly(error, &answer, is_static)
             }
-            (Some(columns), _) => self.assign_row(into, columns, answer.collations(), row).await,
+            (Some(columns), _) => {
+                if has_second {
+                    self.report_second_row()?;
+                }
+                self.assign_row(into, columns, answer.collations(), row).await
+            }
         }
     }
 

@@ -13,6 +13,7 @@
 
 mod call_stack;
 pub(crate) mod detached;
+mod extra_checks;
 mod frame;
 mod in_place;
 mod interpret;

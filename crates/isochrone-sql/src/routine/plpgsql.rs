@@ -5,17 +5,18 @@
 mod simple;
 mod sql;
 
+use isochrone_base::version::POSTGRES_18;
 use isochrone_catalog::Names;
 use isochrone_catalog::call::Call;
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::variables::Conflict;
-use isochrone_plan::bind::signature::{declared_type, row_type};
+use isochrone_plan::bind::signature::{array_type, declared_type, row_type};
 use isochrone_plan::bind::too_many;
 use isochrone_syntax::lexer::{Kind, unquote};
 use isochrone_syntax::parser::{Parser, parse_with};
 use isochrone_syntax::stack::with_room;
 use isochrone_syntax::{compile, fold, truncated};
-use isochrone_types::{Error, Settings, SqlState, Type};
+use isochrone_types::{Error, Settings, SqlState, Type, upgrade};
 
 use super::program::{Binding, Handler, Op, Program, Query, Slot, Source, Step};
 use super::raise;
@@ -85,7 +86,9 @@ pub(crate) fn compile(
             steps: Vec::new(),
             slots: Vec::new(),
             bindings: Vec::new(),
+            declarations: Vec::new(),
             conflict: Conflict::Column,
+            prints_strict_params: None,
             found: 0,
             memory,
         };
@@ -158,7 +161,11 @@ impl Compiler<'_> {
         }
         self.program.conflict = Conflict::Error;
         while self.t.eat("#") {
-            if !self.t.eat("variable_conflict") {
+            if self.t.eat("print_strict_params") {
+                self.program.prints_strict_params = Some(self.t.expect_any(&["on", "off"])? == "on");
+                self.require_postgres_18("#print_strict_params")?;
+                continue;
+            } else if !self.t.eat("variable_conflict") {
                 return Err(Error::unsupported(format!("the option #{}", self.name()?)));
             }
             self.program.conflict = match self.t.expect_any(&["error", "use_variable", "use_column"])? {
@@ -293,6 +300,7 @@ impl Compiler<'_> {
                     return Err(Error::syntax(format!("duplicate declaration at or near \"{name}\"")));
                 }
                 self.declaration(label, &name)?;
+                self.program.declarations.extend(self.scope);
                 self.t.expect(";")?;
             }
         }
@@ -327,14 +335,39 @@ impl Compiler<'_> {
         self.close(scope)
     }
 
+    /// Refuses a new routine that a node of cluster version 3 could not compile.
+    fn require_postgres_18(&self, what: &str) -> Result<(), Error> {
+        if self.is_new { upgrade::require(&**self.names.db.store(), POSTGRES_18, what) } else { Ok(()) }
+    }
+
+    /// A type, or its array if bounds follow `%TYPE` or `%ROWTYPE`.
     fn data_type(&mut self) -> Result<Type, Error> {
+        let ty = self.named_type()?;
+        if !self.t.is_any(&["array", "["]) {
+            return Ok(ty);
+        }
+        self.require_postgres_18("an array of %TYPE or %ROWTYPE")?;
+        self.t.array_bounds().and_then(|_| array_type(ty))
+    }
+
+    /// The bytes of a type, without the bounds after `%TYPE` or `%ROWTYPE`.
+    fn type_bytes(&mut self) -> Result<std::ops::Range<usize>, Error> {
+        let start = self.t.index();
+        self.until(&[",", "not", "default", ":=", "=", ":", "collate", "%"])?;
+        if self.t.eat("%") {
+            self.t.expect_any(&["type", "rowtype"])?;
+        }
+        Ok(self.t.span_from(start).range())
+    }
+
+    fn named_type(&mut self) -> Result<Type, Error> {
         if let Some((slot, tokens)) = self.peek_variable()
             && self.t.is_at(tokens, "% type")
         {
             self.t.seek(self.t.index() + tokens + 2);
             return Ok(self.program.slots[slot].ty);
         }
-        let bytes = self.until(&[",", "not", "default", ":=", "=", ":", "collate"])?;
+        let bytes = self.type_bytes()?;
         let (text, shifted) = (&self.t.text()[bytes.clone()], |e| self.shifted(e, bytes.start));
         if let Ok(table) =
             parse_with(text, |p| p.object_name().and_then(|name| p.expect("% rowtype").map(|()| name)))
@@ -358,6 +391,7 @@ impl Compiler<'_> {
             while self.t.eat(if arguments.is_empty() { "(" } else { "," }) {
                 let (argument, ty) = (self.name()?, self.data_type()?);
                 arguments.push(self.declare(name, &argument, ty));
+                self.program.declarations.extend(self.scope);
             }
             self.t.expect_any(if arguments.is_empty() { &["for", "is"] } else { &[") for", ") is"] })?;
             let query = self.query(&[])?;

@@ -166,7 +166,11 @@ pub(crate) struct Program {
     pub steps: Vec<Step>,
     pub slots: Vec<Slot>,
     pub bindings: Vec<Binding>,
+    /// Positions of the bindings that DECLARE has made.
+    pub declarations: Vec<usize>,
     pub conflict: Conflict,
+    /// `#print_strict_params`, which overrides the setting.
+    pub prints_strict_params: Option<bool>,
     /// The slot of FOUND.
     pub found: usize,
     /// Pays for it, and for the trees of its statements.

@@ -131,6 +131,8 @@ pub(crate) struct Answer {
     /// The query, if it was only opened.
     pub rest: Option<Box<Running>>,
     pub(super) compiled: Option<Arc<Compiled>>,
+    /// The values of USING, if an error may have to show them.
+    pub(super) using: Vec<Value>,
 }
 
 fn fields(columns: Option<&[OutputColumn]>) -> Option<Fields> {
@@ -154,7 +156,7 @@ fn convert_stale(parameters: &mut [Datum], types: &[Type], settings: &Settings) 
 
 impl Answer {
     pub fn new(wanted: usize, rows: RowStore) -> Answer {
-        Answer { columns: None, rows, count: 0, wanted, rest: None, compiled: None }
+        Answer { columns: None, rows, count: 0, wanted, rest: None, compiled: None, using: Vec::new() }
     }
 
     pub fn describe(&mut self, columns: Option<&[OutputColumn]>) {
@@ -425,6 +427,9 @@ impl Frame<'_> {
             // Only the last one may stay open.
             let wanted = if ranges.peek().is_some() { wanted.min(1) } else { wanted };
             answer = self.statement(&sql, Some(&using), wanted).await?;
+        }
+        if !using.is_empty() && self.prints_strict_params() {
+            answer.using = using;
         }
         Ok(answer)
     }

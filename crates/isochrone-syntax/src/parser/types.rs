@@ -30,7 +30,13 @@ impl Parser<'_> {
     /// A type, which may be an array.
     pub fn type_name(&mut self) -> Result<TypeName> {
         let mut ty = self.element_type(true)?;
-        ty.is_array = self.eat("array");
+        ty.is_array = self.array_bounds()?;
+        Ok(ty)
+    }
+
+    /// What may follow a type to name its array. True if there is any.
+    pub fn array_bounds(&mut self) -> Result<bool> {
+        let mut is_array = self.eat("array");
         while self.eat("[") {
             if self.is_stored() && self.is_number() {
                 self.number()?;
@@ -38,10 +44,10 @@ impl Parser<'_> {
                 self.integer::<u32>()?;
             }
             self.expect("]")?;
-            ty.is_array = true;
+            is_array = true;
         }
         self.eat_lenient("array");
-        Ok(ty)
+        Ok(is_array)
     }
 
     /// `name type [COLLATE collation]`.

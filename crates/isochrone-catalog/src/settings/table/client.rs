@@ -230,10 +230,11 @@ const CONNECTION_SETTINGS: &[Setting] = &[
 
 const CUSTOMIZED_OPTIONS: &[Setting] = &[
     boolean("plpgsql.check_asserts", "on", "Whether ASSERT statements run."),
-    string("plpgsql.extra_errors", "none", "The doubtful constructs that are errors.").only(&["none"]),
-    string("plpgsql.extra_warnings", "none", "The doubtful constructs that draw a warning.").no_effect(),
-    boolean("plpgsql.print_strict_params", "off", "Whether errors of INTO STRICT show parameters.")
-        .no_effect(),
+    string("plpgsql.extra_errors", "none", "The doubtful constructs that are errors.")
+        .check(checks::extra_checks),
+    string("plpgsql.extra_warnings", "none", "The doubtful constructs that draw a warning.")
+        .check(checks::extra_checks),
+    boolean("plpgsql.print_strict_params", "off", "Whether errors of INTO STRICT show parameters."),
     choice(
         "plpgsql.variable_conflict",
         "error",

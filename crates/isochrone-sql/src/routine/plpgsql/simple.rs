@@ -204,7 +204,7 @@ impl Compiler<'_> {
         }
         let items = match stacked {
             true => raise::FIELDS.iter().map(|f| f.1).chain(["pg_exception_context"]).collect(),
-            false => vec!["row_count", "pg_context"],
+            false => vec!["row_count", "pg_context", "pg_routine_oid"],
         };
         loop {
             let (span, target) = (self.t.peek().span(), self.target()?);
@@ -214,6 +214,9 @@ impl Compiler<'_> {
             }
             self.t.expect_any(&ASSIGNMENTS)?;
             let item = self.t.expect_any(&items)?;
+            if item == "pg_routine_oid" {
+                self.require_postgres_18("PG_ROUTINE_OID")?;
+            }
             self.emit(Op::Diagnostics(target, item, self.caught.filter(|_| stacked)));
             if !self.t.eat(",") {
                 return Ok(());
@@ -228,13 +231,17 @@ impl Compiler<'_> {
         for by_position in left.clone() {
             self.t.expect(std::mem::replace(&mut before, ","))?;
             let mut at = 0;
-            if self.t.is_at(1, ":=") || self.t.is_at(1, ": =") {
+            if self.t.is_at(1, ":=") || self.t.is_at(1, ": =") || self.t.is_at(1, "=>") {
                 let name = self.name()?;
                 at = left
                     .iter()
                     .position(|s| self.program.slots[*s].name == name)
                     .ok_or_else(|| self.t.unexpected())?;
-                self.t.expect_any(&ASSIGNMENTS)?;
+                if self.t.eat("=>") {
+                    self.require_postgres_18("=> in the arguments of a cursor")?;
+                } else {
+                    self.t.expect_any(&ASSIGNMENTS)?;
+                }
             } else if let Some(place) = left.iter().position(|slot| *slot == by_position) {
                 at = place;
             } else if self.is_new {
