@@ -30,6 +30,8 @@ pub struct Publication {
     pub operations: [bool; 4],
     /// `publish_via_partition_root`: a partition's changes go out as those of its highest published ancestor.
     pub via_root: bool,
+    /// `publish_generated_columns = stored`: a table without a column list sends those columns too.
+    pub sends_generated: bool,
     /// Oids of TABLES IN SCHEMA.
     pub schemas: BTreeSet<u32>,
 }
@@ -83,13 +85,14 @@ pub struct Replication {
 }
 
 impl Listing {
-    /// Positions of the columns that are sent. A subscriber computes generated ones itself.
-    pub fn positions(&self, table: &TableDescriptor) -> Vec<usize> {
+    /// Positions of the columns that are sent. A subscriber computes generated ones itself, unless they are asked for.
+    pub fn positions(&self, table: &TableDescriptor, publication: &Publication) -> Vec<usize> {
+        let sends_generated = publication.sends_generated || !self.columns.is_empty();
         let listed = |at: &usize| self.columns.is_empty() || self.columns.contains(&table.columns[*at].id);
         table
             .visible_positions()
             .filter(listed)
-            .filter(|at| table.columns[*at].generated != Generated::Stored)
+            .filter(|at| table.columns[*at].generated != Generated::Stored || sends_generated)
             .collect()
     }
 }

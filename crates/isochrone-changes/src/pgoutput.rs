@@ -85,8 +85,8 @@ impl Relation {
         let (mut columns, mut filters) = (None, Vec::new());
         for publication in catalog.publications.values().filter(|p| publications.contains(&p.name)) {
             let Some(listing) = publication.listing(catalog, descriptor) else { continue };
-            if *columns.get_or_insert_with(|| listing.positions(descriptor)) != listing.positions(descriptor)
-            {
+            let sent = listing.positions(descriptor, publication);
+            if *columns.get_or_insert_with(|| sent.clone()) != sent {
                 let message = format!(
                     "cannot use different column lists for table \"{}\" in different publications",
                     table.name()

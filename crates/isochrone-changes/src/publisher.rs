@@ -117,7 +117,8 @@ impl Publisher {
             ));
         }
         // A partition is left out if its rows come under the name of an ancestor.
-        // Before PostgreSQL 15 the view has neither filters nor columns.
+        // Before PostgreSQL 15 the view has neither filters nor columns. Before 18 it may list generated columns,
+        // which are not sent.
         let sql = format!(
             "SELECT schemaname, tablename, relkind, attname, coalesce(to_jsonb(t) ->> 'rowfilter', 'true')
              FROM pg_publication_tables t JOIN pg_namespace n ON nspname = schemaname
@@ -127,7 +128,8 @@ impl Publisher {
                         SELECT r.oid FROM pg_publication_tables p JOIN pg_namespace s ON s.nspname = p.schemaname
                         JOIN pg_class r ON r.relnamespace = s.oid AND r.relname = p.tablename
                         WHERE p.pubname IN ({0}))))
-                 AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
+                 AND attnum > 0 AND NOT attisdropped AND (attgenerated = ''
+                    OR current_setting('server_version_num')::int >= 180000 OR version() LIKE '%Isochrone%')
              AND coalesce((to_jsonb(t) -> 'attnames') ? attname::text, true)",
             Vec::from_iter(publications.iter().map(|name| literal(name))).join(", ")
         );

@@ -27,6 +27,10 @@ pub struct Subscription {
     pub skip: u64,
     /// It asks only for changes that have no origin.
     pub only_local: bool,
+    /// `failover`: the publisher's standbys keep a copy of its slot.
+    pub has_failover: bool,
+    /// `password_required = false`. It is only shown, because a superuser never needs a password.
+    pub waives_password: bool,
     /// On the publisher; empty: none.
     pub slot: String,
     /// Why its last worker ended.
@@ -94,6 +98,11 @@ impl Subscription {
         self.skip != 0 || self.only_local
     }
 
+    /// Has it an option that cluster version 3 does not store?
+    pub fn needs_version_4(&self) -> bool {
+        self.has_failover || self.waives_password
+    }
+
     /// Whether it should run, and its last worker has failed.
     pub fn is_failing(&self) -> bool {
         self.enabled && !self.error.is_empty()
@@ -134,11 +143,15 @@ impl Subscription {
         let (ErrorCounts { applying, copying }, LastMessage { sent, received }) =
             (self.errors, self.last_message);
         let health = [applying, copying, sent.cast_unsigned(), received.cast_unsigned()];
-        if self.needs_version_3() || health != [0; 4] {
+        let is_version_4 = self.needs_version_4() || health != [0; 4];
+        if self.needs_version_3() || is_version_4 {
             [self.skip, self.only_local.into()].into_iter().for_each(|n| put_u64(&mut out, n));
         }
-        if health != [0; 4] {
+        if is_version_4 {
             health.into_iter().for_each(|n| put_u64(&mut out, n));
+        }
+        if self.needs_version_4() {
+            [self.has_failover, self.waives_password].into_iter().for_each(|on| put_u64(&mut out, on.into()));
         }
         out.into()
     }
@@ -163,6 +176,8 @@ impl Subscription {
             only_local: later(r)? == 1,
             errors: ErrorCounts { applying: later(r)?, copying: later(r)? },
             last_message: LastMessage { sent: later(r)?.cast_signed(), received: later(r)?.cast_signed() },
+            has_failover: later(r)? == 1,
+            waives_password: later(r)? == 1,
         })
     }
 

@@ -45,10 +45,7 @@ pub(crate) fn usual_value(table: &str, column: &str) -> Option<Datum> {
         ("pg_constraint", "conenforced") | ("pg_auth_members", "inherit_option" | "set_option") => {
             true.into()
         }
-        ("pg_publication", "pubgencols") => "n".into(),
         ("pg_subscription", "substream") => "f".into(),
-        ("pg_subscription", "suborigin") => "any".into(),
-        ("pg_subscription", "subpasswordrequired") => true.into(),
         ("pg_stat_subscription", "worker_type") => "apply".into(),
         ("pg_replication_slots", "failover" | "synced" | "conflicting") => false.into(),
         _ => return None,

@@ -16,7 +16,8 @@ pub(crate) fn pg_publication(s: &Source) -> Rows {
         let [insert, update, delete, truncate] = p.operations;
         let owner = if s.names.snapshot.roles.0.contains_key(&p.owner) { p.owner } else { crate::ROLE_OID };
         row!(s; oid: p.oid, pubname: &p.name, pubowner: owner, puballtables: p.all_tables, pubinsert: insert,
-            pubupdate: update, pubdelete: delete, pubtruncate: truncate, pubviaroot: p.via_root)
+            pubupdate: update, pubdelete: delete, pubtruncate: truncate, pubviaroot: p.via_root,
+            pubgencols: if p.sends_generated { "s" } else { "n" })
     });
     Ok(rows.collect())
 }
@@ -46,7 +47,7 @@ pub(crate) fn pg_publication_tables(s: &Source) -> Rows {
         let listing = p.listing(&s.names.snapshot, table)?;
         let shown = |text| isochrone_plan::scalar::deparse::shown(s.context.catalog, table, text, Type::Bool, false);
         Some(row!(s; pubname: &p.name, schemaname: &table.schema, tablename: &table.name,
-            attnames: array(Type::Name, listing.positions(table).into_iter().map(|at| &table.columns[at].name)),
+            attnames: array(Type::Name, listing.positions(table, p).into_iter().map(|at| &table.columns[at].name)),
             rowfilter: listing.filter.as_deref().map(shown)))
     });
     Ok(rows.collect())
@@ -137,6 +138,8 @@ pub(crate) async fn subscriptions(s: &Source<'_>) -> Rows {
             .map(|us| (us != 0).then_some(Datum::Timestamptz(us)));
         rows.push(row!(s; oid: x.oid, subid: x.oid, subdbid: x.database, subname: x.name, subowner: crate::ROLE_OID,
             subenabled: x.enabled, subskiplsn: lsn_datum(Timestamp(x.skip)), subtwophasestate: "d", subsynccommit: "on",
+            suborigin: if x.only_local { "none" } else { "any" }, subfailover: x.has_failover,
+            subpasswordrequired: !x.waives_password, subrunasowner: true,
             subconninfo: connection, subslotname: Some(x.slot).filter(|slot| !slot.is_empty()),
             subpublications: array(Type::Text, x.publications), pid: holder.map(|(_, pid)| pid),
             received_lsn: lsn.clone(), latest_end_lsn: lsn, last_msg_send_time: sent.clone(), latest_end_time: sent,

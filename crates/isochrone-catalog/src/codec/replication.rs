@@ -12,7 +12,7 @@ pub(super) const PUBLICATION: u8 = 0x50;
 /// The bytes of a publication.
 pub fn encode_publication(p: &Publication) -> Vec<u8> {
     let mut out = vec![VERSION, PUBLICATION];
-    put_flags(&mut out, [p.all_tables, p.via_root]);
+    put_flags(&mut out, [p.all_tables, p.via_root, p.sends_generated]);
     put_flags(&mut out, p.operations);
     put_u64(&mut out, p.oid.into());
     put_u64(&mut out, p.owner.into());
@@ -22,10 +22,12 @@ pub fn encode_publication(p: &Publication) -> Vec<u8> {
 }
 
 pub(super) fn get_publication(r: &mut Reader) -> Result<Publication, DecodeError> {
-    let ([all_tables, via_root], operations, oid, owner) = (get_flags(r)?, get_flags(r)?, r.u32()?, r.u32()?);
+    let ([all_tables, via_root, sends_generated], operations, oid, owner) =
+        (get_flags(r)?, get_flags(r)?, r.u32()?, r.u32()?);
     Ok(Publication {
         all_tables,
         via_root,
+        sends_generated,
         operations,
         oid,
         owner,

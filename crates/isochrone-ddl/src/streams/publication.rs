@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use isochrone_base::version::POSTGRES_18;
 use isochrone_catalog::descriptor::{Generated, TableDescriptor};
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication, flag};
@@ -71,6 +72,9 @@ pub(crate) async fn run(
         for (name, value) in crate::tables::parameters::read(parameters, false)? {
             set(&mut p, &name, &value.unwrap_or_default())?;
         }
+    }
+    if p.sends_generated {
+        ctx.require_version(POSTGRES_18, "publish_generated_columns")?;
     }
     let is_narrowed = |table: &&Arc<TableDescriptor>| {
         let listing = table.replication.listings.get(&p.oid).filter(|_| table.is_partitioned());
@@ -150,6 +154,14 @@ fn set(p: &mut Publication, name: &str, value: &str) -> Result<(), Error> {
             p.operations = OPERATIONS.map(|operation| words.iter().any(|word| word == operation));
         }
         "publish_via_partition_root" => p.via_root = flag(name, value)?,
+        "publish_generated_columns" => match &*value.to_ascii_lowercase() {
+            word @ ("none" | "stored") => p.sends_generated = word == "stored",
+            _ => {
+                return Err(Error::syntax(format!(
+                    "invalid value for publication parameter \"{name}\": \"{value}\""
+                )));
+            }
+        },
         _ => return Err(Error::syntax(format!("unrecognized publication parameter: \"{name}\""))),
     }
     Ok(())
@@ -230,7 +242,7 @@ fn listing(
     for name in columns {
         let (state, why) = match table.columns.iter().find(|c| c.name == *name && !c.hidden) {
             None => (SqlState::UNDEFINED_COLUMN, "does not exist"),
-            Some(c) if c.generated == Generated::Stored => {
+            Some(c) if c.generated == Generated::Stored && !ctx.store().has_version(POSTGRES_18) => {
                 (SqlState::INVALID_COLUMN_REFERENCE, "is generated")
             }
             Some(c) if listing.columns.contains(&c.id) => (SqlState::DUPLICATE_OBJECT, "is listed twice"),

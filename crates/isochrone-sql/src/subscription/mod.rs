@@ -90,7 +90,6 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
             "skip WAL location (LSN {skip}) must be greater than origin LSN {origin}"
         )));
     }
-    let mut slot_options = "NOEXPORT_SNAPSHOT";
     new.publications = d.publications.clone().unwrap_or(new.publications);
     let (mut refresh, mut create_slot, mut copy, mut connect) = (d.refresh, d.create, true, true);
     for (name, value) in &d.options {
@@ -102,15 +101,26 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
             "create_slot" if d.create => create_slot = flag(name, value)?,
             "connect" if d.create => connect = flag(name, value)?,
             "origin" => new.only_local = is_only_local(value)?,
-            "failover" if d.create && flag(name, value)? => slot_options = "(SNAPSHOT 'nothing', FAILOVER)",
-            "failover" if d.create => {}
+            "failover" => new.has_failover = flag(name, value)?,
+            "password_required" => new.waives_password = !flag(name, value)?,
+            // Changes are applied by a superuser, and not by the owner of each table.
+            "run_as_owner" if flag(name, value)? => {}
+            // It only allows the publisher to send a transaction before its commit, which is never asked for.
+            "streaming" if value.eq_ignore_ascii_case("parallel") => {}
+            "streaming" => _ = flag(name, value)?,
             // Every commit is synchronous.
             "synchronous_commit" => {}
-            "binary" | "streaming" | "two_phase" | "disable_on_error" if !flag(name, value)? => {}
-            _ => return Err(Error::unsupported(format!("the subscription parameter {name}"))),
+            "binary" | "two_phase" | "disable_on_error" if !flag(name, value)? => {}
+            _ => return Err(Error::unsupported(format!("the subscription parameter {name} = {value}"))),
         }
     }
     new.enabled &= connect;
+    let slot_options = if new.has_failover { "(SNAPSHOT 'nothing', FAILOVER)" } else { "NOEXPORT_SNAPSHOT" };
+    // Cluster version 3 makes such a slot without recording it.
+    new.has_failover &= !d.create || store.has_version(version::POSTGRES_18);
+    if new.needs_version_4() && !store.has_version(version::POSTGRES_18) {
+        return Err(upgrade::unsupported("failover or password_required"));
+    }
     if new.needs_version_3() && !store.has_version(version::JOURNALS) {
         return Err(upgrade::unsupported("SKIP or origin"));
     }
@@ -119,6 +129,9 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
             SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
             "a subscription without a slot can neither be enabled nor make one",
         ));
+    }
+    if !d.create && d.options.iter().any(|(name, _)| name == "failover") {
+        set_failover(frontend, names, &old, new.has_failover).await?;
     }
     if refresh && connect {
         let mut publisher =
@@ -156,6 +169,27 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
     }
     db.jobs().start(Box::pin(work(frontend.clone(), database, new.key())));
     Ok(())
+}
+
+/// Changes the option of a subscription's slot, which no worker may be using.
+async fn set_failover(
+    frontend: &Frontend,
+    names: &Names,
+    of: &Subscription,
+    is_on: bool,
+) -> Result<(), Error> {
+    if of.enabled || of.slot.is_empty() {
+        return Err(Error::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "failover can be set only for a disabled subscription that has a slot",
+        ));
+    }
+    let connection = of.connection.open(&Database::of(names).secrets).await?;
+    let mut publisher = Publisher::connect(frontend.dial.as_ref(), &connection).await?;
+    publisher
+        .query(&format!("ALTER_REPLICATION_SLOT {} (FAILOVER {is_on})", quoted(&of.slot)))
+        .await
+        .map(drop)
 }
 
 /// DROP SUBSCRIPTION, with its slot.

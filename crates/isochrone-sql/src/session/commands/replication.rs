@@ -2,6 +2,7 @@
 
 use isochrone_base::Timestamp;
 use isochrone_catalog::publication::flag;
+use isochrone_catalog::roles::SUPERUSER;
 use isochrone_catalog::settings::Settings;
 use isochrone_changes::Sender;
 use isochrone_changes::plugin::Options;
@@ -91,6 +92,20 @@ pub(crate) async fn cancel_job(session: &mut Session, id: u64) -> Result<&'stati
     }
 }
 
+/// The first superuser owns every subscription, and a dump says so.
+fn check_subscription_owner(session: &Session, role: &ast::Role) -> Result<(), Error> {
+    let [session_user, current_user] = session.settings.users();
+    let name = match role {
+        ast::Role::Named(name) => name,
+        ast::Role::Session => &session_user,
+        ast::Role::Current => &current_user,
+    };
+    match session.names().role_oid(name)? {
+        SUPERUSER => Ok(()),
+        _ => Err(Error::unsupported("a subscription with another owner than the first superuser")),
+    }
+}
+
 /// Gives the command tag.
 pub(crate) async fn run_subscription(
     session: &mut Session,
@@ -113,6 +128,7 @@ pub(crate) async fn run_subscription(
         SubscriptionAction::Enable(on) => d.options = vec![("enabled".to_owned(), on.to_string())],
         SubscriptionAction::Set(options) => d.options = pairs(options),
         SubscriptionAction::Skip(options) => d.skip = Some(skipped_lsn(options)?),
+        SubscriptionAction::Owner(role) => check_subscription_owner(session, role)?,
         SubscriptionAction::Drop { if_exists } => {
             let tag = "DROP SUBSCRIPTION";
             check_administration(session, tag)?;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::ast::{Expr, Ident, ObjectName, UtilityOption};
+use crate::ast::{Expr, Ident, ObjectName, Role, UtilityOption};
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum PlacementStatement {
@@ -123,6 +123,7 @@ pub enum SubscriptionAction {
     Enable(bool),
     Set(Vec<UtilityOption>),
     Skip(Vec<UtilityOption>),
+    Owner(Role),
     Drop { if_exists: bool },
 }
 

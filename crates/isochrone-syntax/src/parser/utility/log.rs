@@ -45,9 +45,9 @@ impl Parser<'_> {
             _ if self.eat("disable") => SubscriptionAction::Enable(false),
             _ if self.eat("set") => SubscriptionAction::Set(self.log_options()?),
             _ if self.eat("skip") => SubscriptionAction::Skip(self.log_options()?),
+            _ if self.eat("owner to") => SubscriptionAction::Owner(self.role()?),
             _ => {
-                let action =
-                    self.expect_any(&["ADD PUBLICATION", "DROP PUBLICATION", "RENAME TO", "OWNER TO"])?;
+                let action = self.expect_any(&["ADD PUBLICATION", "DROP PUBLICATION", "RENAME TO"])?;
                 return self
                     .unsupported_rest(start, format!("ALTER SUBSCRIPTION .. {action}"))
                     .map(Statement::Unsupported);

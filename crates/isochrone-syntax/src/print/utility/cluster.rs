@@ -153,6 +153,7 @@ pub(super) fn subscription(f: &mut Formatter, name: &Ident, action: &Subscriptio
         SubscriptionAction::Enable(on) => write!(f, "{alter} {}", if *on { "ENABLE" } else { "DISABLE" }),
         SubscriptionAction::Set(options) => write!(f, "{alter}{}", parameters(" SET (", options)),
         SubscriptionAction::Skip(options) => write!(f, "{alter}{}", parameters(" SKIP (", options)),
+        SubscriptionAction::Owner(role) => write!(f, "{alter} OWNER TO {role}"),
         SubscriptionAction::Drop { if_exists } => {
             write!(f, "DROP SUBSCRIPTION {}{name}", when(*if_exists, "IF EXISTS "))
         }

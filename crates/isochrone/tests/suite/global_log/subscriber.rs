@@ -144,3 +144,31 @@ async fn rows_are_applied_without_a_round_trip_for_each() {
         }
     }
 }
+
+#[tokio::test]
+async fn generated_columns_are_copied_and_streamed_on_request() {
+    let (_dir, server, _) = start().await;
+    let there = server.connect().await;
+    let setup = "CREATE DATABASE mirror
+        ALTER DATABASE mirror SET postgres_version = 18
+        CREATE TABLE t (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (2 * id) STORED)
+        INSERT INTO t VALUES (1)
+        CREATE PUBLICATION p FOR TABLE t WITH (publish_generated_columns = stored)";
+    run(&there, setup).await;
+    let here = common::connect(server.config().dbname("mirror")).await.unwrap();
+    let options = "streaming = parallel, run_as_owner = true, password_required = false, failover = true, origin = none";
+    let create =
+        format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION p WITH ({options})", url(server.sql));
+    run(&here, &format!("CREATE TABLE t (id int PRIMARY KEY, twice int)\n{create}")).await;
+    until(&here, "TABLE t", "1|2").await;
+    run(&there, "UPDATE t SET id = 3").await;
+    until(&here, "TABLE t", "3|6").await;
+    let shown =
+        "SELECT substream, subrunasowner, subpasswordrequired, subfailover, suborigin FROM pg_subscription";
+    assert_eq!(answer(&here, shown).await, "f|t|f|t|none");
+    run(&here, "ALTER SUBSCRIPTION s OWNER TO root\nCREATE USER other SUPERUSER").await;
+    assert_eq!(answer(&here, "ALTER SUBSCRIPTION s OWNER TO other").await, "0A000");
+    for (option, code) in [("run_as_owner = false", "0A000"), ("failover = false", "55000")] {
+        assert_eq!(answer(&here, &format!("ALTER SUBSCRIPTION s SET ({option})")).await, code);
+    }
+}
