@@ -176,17 +176,45 @@ pub struct Explained {
     pub(super) steps: Vec<Step>,
     /// The names and values of changed settings, if they were asked for.
     pub settings: Option<Vec<(&'static str, String)>>,
-    times: Vec<(String, Value)>,
+    /// What follows the plan, in its order.
+    totals: Vec<Total>,
+}
+
+/// A figure of the whole statement.
+enum Total {
+    /// In milliseconds.
+    Time(String, Value),
+    /// Several that belong together, with the lines of the text format.
+    Group { name: &'static str, lines: Vec<String>, properties: Vec<(&'static str, Value)> },
 }
 
 impl Explained {
     pub(super) fn new(shown: Shown) -> Explained {
-        Explained { shown, steps: Vec::new(), settings: None, times: Vec::new() }
+        Explained { shown, steps: Vec::new(), settings: None, totals: Vec::new() }
     }
 
     /// Adds a time of the whole statement, in milliseconds.
     pub fn time(&mut self, name: &str, ms: f64) {
-        self.times.push((name.to_string(), Value::Number(ms, 3)));
+        self.totals.push(Total::Time(name.to_string(), Value::Number(ms, 3)));
+    }
+
+    /// Adds the memory that the plan takes.
+    pub fn planning_memory(&mut self, bytes: usize) {
+        let size = || Value::Kilobytes(bytes.div_ceil(1024) as u64);
+        let lines = vec!["Planning:".to_owned(), format!("  Memory: used={0}  allocated={0}", size())];
+        let properties = vec![("Memory Used", size()), ("Memory Allocated", size())];
+        self.totals.push(Total::Group { name: "Planning", lines, properties });
+    }
+
+    /// Adds what it took to bring the rows into a format of the protocol.
+    pub fn serialization(&mut self, ms: f64, bytes: u64, format: &str) {
+        let time = self.shown.timing.then_some(Value::Number(ms, 3));
+        let size = Value::Kilobytes(bytes.div_ceil(1024));
+        let timed = time.as_ref().map(|ms| format!("time={ms} ms  ")).unwrap_or_default();
+        let lines = vec![format!("Serialization: {timed}output={size}  format={format}")];
+        let mut properties = Vec::from_iter(time.map(|ms| ("Time", ms)));
+        properties.extend([("Output Volume", size), ("Format", Value::Text(format.to_owned()))]);
+        self.totals.push(Total::Group { name: "Serialization", lines, properties });
     }
 
     /// As text.
@@ -210,7 +238,12 @@ impl Explained {
             let all = Vec::from_iter(settings.iter().map(|(name, value)| format!("{name} = '{value}'")));
             lines.push(format!("Settings: {}", all.join(", ")));
         }
-        lines.extend(self.times.iter().map(|(name, ms)| format!("{name}: {ms} ms")));
+        for total in &self.totals {
+            match total {
+                Total::Time(name, ms) => lines.push(format!("{name}: {ms} ms")),
+                Total::Group { lines: own, .. } => lines.extend_from_slice(own),
+            }
+        }
         lines
     }
 
@@ -234,7 +267,16 @@ impl Explained {
             settings.iter().for_each(|(name, value)| w.property(name, &Value::Text(value.clone())));
             w.close_to(2);
         }
-        self.times.iter().for_each(|(name, ms)| w.property(name, ms));
+        for total in &self.totals {
+            match total {
+                Total::Time(name, ms) => w.property(name, ms),
+                Total::Group { name, properties, .. } => {
+                    w.open(name, false);
+                    properties.iter().for_each(|(name, value)| w.property(name, value));
+                    w.close_to(2);
+                }
+            }
+        }
         w.close_to(0);
         w.out.trim_start().to_owned()
     }

@@ -492,7 +492,9 @@ impl Session {
         last: bool,
         sink: &mut dyn ScriptSink,
     ) -> Result<Outcome, Error> {
-        if !prepared.params.is_empty() {
+        if !prepared.params.is_empty()
+            && !prepared.utility().is_some_and(super::commands::explain::is_generic)
+        {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
         }
         let prepared = self.settle_columns(prepared).await?;

@@ -74,3 +74,64 @@ async fn nothing_new_is_stored_until_the_upgrade_is_finished() {
         c.ok(statement).await;
     }
 }
+
+#[tokio::test]
+async fn new_collations_routines_and_publications_wait_for_the_upgrade() {
+    let store = TestStore::upgrading(1).remove(0);
+    let mut c = Client::new(&database_on(store.clone())).await;
+    c.ok("create table t (id int primary key, s text)").await;
+    assert_eq!(c.rows("select upper('ß' collate pg_unicode_fast)").await, ["SS"]);
+    let stored = [
+        "create table u (s text collate unicode)",
+        "create index on t (s collate pg_c_utf8)",
+        "create view v as select lower(s collate pg_c_utf8) from t",
+        "create collation a (provider = builtin, locale = 'C')",
+        "create collation b from pg_c_utf8",
+        "create database d template template0 locale_provider builtin builtin_locale 'C.UTF-8'",
+        "create procedure p() language plpgsql as 'declare a t.id%type[]; begin end'",
+        "create publication q with (publish_generated_columns = stored)",
+    ];
+    for statement in stored {
+        assert!(c.run(statement).await.contains("55000"), "{statement}");
+    }
+    store.finish_upgrade();
+    for statement in stored {
+        c.ok(statement).await;
+    }
+}
+
+#[tokio::test]
+async fn a_database_can_have_the_builtin_provider() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("set cluster setting postgres_version = '18'").await;
+    let shown = "select datlocprovider, datlocale, datcollate, upper('éß'), '١' ~ '\\d' from pg_database \
+        where datname = current_database()";
+    for (name, options, expected) in [
+        ("a", "template template0 locale_provider builtin locale 'C'", "b|C|C|éß|f"),
+        (
+            "b",
+            "template template0 locale_provider = builtin locale = 'C' builtin_locale = 'C.UTF8'",
+            "b|C.UTF-8|C|Éß|f",
+        ),
+        (
+            "c",
+            "template template0 locale_provider builtin builtin_locale 'PG_UNICODE_FAST'",
+            "b|PG_UNICODE_FAST|C|ÉSS|t",
+        ),
+    ] {
+        c.ok(&format!("create database {name} {options}")).await;
+        assert_eq!(Client::login(&db, "root", name).await.rows(shown).await, [expected]);
+    }
+    for (options, code) in [
+        ("locale_provider builtin", "22023"),
+        ("locale_provider builtin builtin_locale 'de'", "42809"),
+        ("builtin_locale 'C'", "42P17"),
+        ("locale_provider icu icu_locale 'de' icu_rules '&a < g'", "0A000"),
+    ] {
+        assert!(
+            c.run(&format!("create database e template template0 {options}")).await.contains(code),
+            "{options}"
+        );
+    }
+}

@@ -54,6 +54,21 @@ async fn a_join_runs_only_the_subqueries_that_its_condition_reaches() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn builtin_collations_have_their_own_letters_and_classes() {
+    as_recorded("builtin_collations").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn plpgsql_has_array_declarations_and_extra_checks() {
+    as_recorded("recent_plpgsql").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn utility_commands_take_the_options_of_postgresql_18() {
+    as_recorded("recent_options").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn sql_json_takes_no_name_from_users() {
     as_recorded("sql_json").await;
 }

@@ -138,7 +138,7 @@ pub struct Maintenance {
     pub vacuum: bool,
     pub options: Vec<UtilityOption>,
     /// Tables and their columns. None stand for all.
-    pub tables: Vec<(ObjectName, Vec<Ident>)>,
+    pub tables: Vec<(Relation, Vec<Ident>)>,
 }
 
 #[derive(Clone, PartialEq, Debug)]

@@ -232,7 +232,8 @@ impl Parser<'_> {
         let kind = if system { Some(Database) } else { self.kind_among(&[Index, Table, Schema, Database]) };
         let kind = kind.ok_or_else(|| self.unexpected())?;
         let concurrently = self.eat("concurrently");
-        let name = self.object(kind)?.name().clone();
+        let is_current = kind == Database && self.is_statement_end();
+        let name = if is_current { Default::default() } else { self.object(kind)?.name().clone() };
         Ok(Ddl::Reindex(Reindex { options, kind, system, concurrently, name }).into())
     }
 }

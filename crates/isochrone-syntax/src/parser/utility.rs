@@ -130,9 +130,12 @@ impl Parser<'_> {
 
     fn cluster(&mut self, start: usize) -> Result<Statement> {
         self.expect("cluster")?;
-        let needs_table = self.key() == "(";
-        self.options_or_flags(&["verbose"])?;
-        if !needs_table && self.is_statement_end() {
+        if let Some(option) =
+            self.options_or_flags(&["verbose"])?.iter().find(|option| &*option.name != "verbose")
+        {
+            let message = format!("unrecognized CLUSTER option \"{}\"", option.name.value);
+            return Err(self.error_at(message, option.name.span));
+        } else if self.is_statement_end() {
             return Ok(Statement::Unsupported(self.unsupported_from(start, "CLUSTER without a table")));
         }
         let before = if self.key_at(1) == "on" { Some(self.ident()?) } else { None };
@@ -222,7 +225,7 @@ impl Parser<'_> {
         let flags: &[_] =
             if vacuum { &["full", "freeze", "verbose", "analyze", "analyse"] } else { &["verbose"] };
         let options = self.options_or_flags(flags)?;
-        let table = |p: &mut Self| Ok((p.object_name()?, p.optional_columns()?));
+        let table = |p: &mut Self| Ok((p.relation()?, p.optional_columns()?));
         let tables = if self.is_statement_end() { Vec::new() } else { self.list(table)? };
         Ok(Maintenance { vacuum, options, tables })
     }

@@ -192,3 +192,8 @@ create cast (a as b[]) with function f(a) as implicit; create cast (a as b) with
 drop cast if exists (a as b) cascade; comment on cast (a as b) is 'c'; comment on operator s.- (none, a) is null;
 create statistics if not exists s (mcv) on (a + 1), f(b) from t; alter statistics if exists s set statistics -1;
 alter large object 1 owner to a; grant select on large object 1, 2 to a; comment on large object 1 is 'a';
+alter subscription s owner to r;
+
+-- Forms of utility commands that need PostgreSQL 18.
+reindex database; reindex (verbose) system; vacuum only t, u *; analyze only t (a); cluster (verbose);
+copy t from stdin csv force null * force not null *; copy t from stdin (default 'a', log_verbosity default);

@@ -6,6 +6,7 @@ use isochrone_syntax::stack::Tree;
 use isochrone_types::text::parse_text;
 use isochrone_types::{Datum, Error, Type};
 
+use crate::session::execute::serialize::RowFormat;
 use crate::session::utility::{is_on, query_of};
 use crate::session::{Portal, Session};
 
@@ -16,6 +17,12 @@ pub(crate) struct ExplainOptions {
     pub shown: Shown,
     /// Whether to show the times of the whole statement, if that was said.
     pub summary: Option<bool>,
+    /// Whether to show the memory of the plan.
+    pub memory: bool,
+    /// The format that rows are converted to before they are dropped.
+    pub serialize: Option<RowFormat>,
+    /// The statement's parameters get no values.
+    is_generic: bool,
     /// Whether to show the changed settings of planning.
     settings: bool,
     /// `None` stands for lines of text.
@@ -25,8 +32,16 @@ pub(crate) struct ExplainOptions {
 impl ExplainOptions {
     pub fn new(explain: &Explain) -> Result<ExplainOptions, Error> {
         let shown = Shown { costs: true, timing: true, verbose: false };
-        let mut options =
-            ExplainOptions { analyze: false, shown, summary: None, settings: false, format: None };
+        let mut options = ExplainOptions {
+            analyze: false,
+            shown,
+            summary: None,
+            memory: false,
+            serialize: None,
+            is_generic: false,
+            settings: false,
+            format: None,
+        };
         for option in &explain.options {
             match &*option.name {
                 "analyze" => options.analyze = is_on(option)?,
@@ -35,10 +50,20 @@ impl ExplainOptions {
                 "verbose" => options.shown.verbose = is_on(option)?,
                 "summary" => options.summary = Some(is_on(option)?),
                 "settings" => options.settings = is_on(option)?,
+                "memory" => options.memory = is_on(option)?,
+                "serialize" => options.serialize = row_format(option.value.as_deref())?,
+                "generic_plan" => options.is_generic = is_on(option)?,
                 "buffers" | "wal" => _ = is_on(option)?,
                 "format" => options.format = format(option.value.as_deref())?,
                 name => return Err(Error::syntax(format!("unrecognized EXPLAIN option \"{name}\""))),
             }
+        }
+        if options.serialize.is_some() && !options.analyze {
+            return Err(Error::invalid_parameter("EXPLAIN option SERIALIZE requires ANALYZE"));
+        } else if options.is_generic && options.analyze {
+            return Err(Error::invalid_parameter(
+                "EXPLAIN options ANALYZE and GENERIC_PLAN cannot be used together",
+            ));
         }
         Ok(options)
     }
@@ -51,6 +76,22 @@ impl ExplainOptions {
     /// The type of the one column.
     pub fn ty(&self) -> Type {
         if self.format == Some(Format::Json) { Type::Json } else { Type::Text }
+    }
+}
+
+/// Is it an EXPLAIN (GENERIC_PLAN)? Its parameters need no values.
+pub(crate) fn is_generic(statement: &Utility) -> bool {
+    matches!(statement, Utility::Explain(explain) if ExplainOptions::new(explain).is_ok_and(|o| o.is_generic))
+}
+
+fn row_format(name: Option<&str>) -> Result<Option<RowFormat>, Error> {
+    match name.unwrap_or("text") {
+        "none" | "off" => Ok(None),
+        "text" => Ok(Some(RowFormat::Text)),
+        "binary" => Ok(Some(RowFormat::Binary)),
+        name => Err(Error::invalid_parameter(format!(
+            "unrecognized value for EXPLAIN option \"serialize\": \"{name}\""
+        ))),
     }
 }
 
@@ -81,7 +122,8 @@ pub(crate) async fn run(
         (portal.prepared, portal.params.to_vec())
     } else {
         let query = query_of(tree, tree)?.ok_or_else(unplanned)?;
-        (session.prepare_inner(query, text, outer.parameter_types())?, outer.params.to_vec())
+        let params = if explain.is_generic { Vec::new() } else { outer.params.to_vec() };
+        (session.prepare_inner(query, text, outer.parameter_types())?, params)
     };
     if prepared.plan.is_none() {
         return Err(unplanned());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::Names;
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
+use isochrone_catalog::settings::Settings;
 use isochrone_ddl::indexes::vector_index::{self, Target};
 use isochrone_syntax::ast::{Ident, Maintenance};
 use isochrone_syntax::name::Name;
@@ -22,7 +23,14 @@ fn analyzes(statement: &Maintenance, tag: &str) -> Result<bool, Error> {
     for option in &statement.options {
         match (&*option.name, statement.vacuum) {
             ("analyze", true) => analyzes = is_on(option)?,
-            ("index_cleanup" | "parallel", true) | ("buffer_usage_limit", _) => {}
+            ("index_cleanup" | "parallel", true) => {}
+            ("buffer_usage_limit", _) => {
+                let size = option
+                    .value
+                    .as_deref()
+                    .ok_or_else(|| Error::syntax("buffer_usage_limit requires a parameter"))?;
+                Settings::check_value("vacuum_buffer_usage_limit", size)?;
+            }
             ("verbose" | "skip_locked", _)
             | ("full" | "freeze" | "disable_page_skipping" | "truncate" | "process_toast", true)
             | ("process_main" | "skip_database_stats" | "only_database_stats", true) => _ = is_on(option)?,
@@ -30,6 +38,27 @@ fn analyzes(statement: &Maintenance, tag: &str) -> Result<bool, Error> {
         }
     }
     Ok(analyzes)
+}
+
+/// The value of a Boolean option, if it is given.
+fn switch(statement: &Maintenance, name: &str) -> Result<Option<bool>, Error> {
+    statement.options.iter().rfind(|option| &*option.name == name).map(is_on).transpose()
+}
+
+/// ONLY_DATABASE_STATS asks for no work on any table, so it excludes tables and the options for them.
+fn check_only_database_stats(statement: &Maintenance) -> Result<(), Error> {
+    if !statement.tables.is_empty() {
+        return Err(Error::unsupported("ONLY_DATABASE_STATS with a list of tables"));
+    }
+    for name in ["analyze", "full", "freeze", "skip_locked", "disable_page_skipping", "skip_database_stats"] {
+        if switch(statement, name)? == Some(true) {
+            return Err(Error::unsupported(format!(
+                "ONLY_DATABASE_STATS with {}",
+                name.to_ascii_uppercase()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Gives the command tag.
@@ -43,12 +72,15 @@ pub(crate) async fn maintain(
     if statement.vacuum && !ends_here {
         return Err(inside_transaction("VACUUM"));
     }
+    if switch(statement, "only_database_stats")? == Some(true) {
+        return check_only_database_stats(statement).map(|()| tag);
+    }
     let is_alone = statement.vacuum || ends_here && !session.txn.has_begun();
     let tables = tables_to_maintain(session, statement).await?;
-    for (name, columns) in statement.tables.iter().filter(|(_, columns)| !columns.is_empty()) {
-        check_analyzed_columns(&session.names(), session.settings.eval(), name, columns)?;
+    for (relation, columns) in statement.tables.iter().filter(|(_, columns)| !columns.is_empty()) {
+        check_analyzed_columns(&session.names(), session.settings.eval(), &relation.name, columns)?;
     }
-    if statement.vacuum {
+    if statement.vacuum && switch(statement, "process_main")? != Some(false) {
         for table in &tables {
             maintain_vector_indexes(session, table).await?;
         }
@@ -59,19 +91,26 @@ pub(crate) async fn maintain(
     Ok(tag)
 }
 
-/// Locks the named tables and their partitions, and gives those that hold rows. The tables of a whole
+/// Locks the named tables and, without ONLY, their descendants. Gives those that hold rows. The tables of a whole
 /// database are locked only to see which SKIP_LOCKED leaves out.
 async fn tables_to_maintain(
     session: &mut Session,
     statement: &Maintenance,
 ) -> Result<Vec<Arc<TableDescriptor>>, Error> {
-    let skips = statement.options.iter().rfind(|option| &*option.name == "skip_locked");
-    let (skips, catalog) = (skips.map_or(Ok(false), is_on)?, session.txn.catalog());
-    let names = Vec::from_iter(statement.tables.iter().map(|(name, _)| name.parts.clone()));
+    let (skips, catalog) = (switch(statement, "skip_locked")? == Some(true), session.txn.catalog());
+    let names = Vec::from_iter(statement.tables.iter().map(|(relation, _)| relation.name.parts.clone()));
     let mut wanted = tables_named(&session.names(), &names)?;
-    let parents = wanted.iter().filter(|table| table.is_partitioned());
-    let partitions = Vec::from_iter(parents.flat_map(|table| catalog.leaves(table.oid)).cloned());
-    wanted.extend(partitions);
+    for ((relation, _), name) in statement.tables.iter().zip(&names) {
+        let Some(table) = tables_named(&session.names(), std::slice::from_ref(name))?.pop() else { continue };
+        if !relation.only {
+            wanted.extend(
+                catalog.subtree(table.oid).into_iter().filter(|below| below.oid != table.oid).cloned(),
+            );
+        } else if statement.vacuum && table.is_partitioned() {
+            let message = format!("VACUUM ONLY of partitioned table \"{}\" has no effect", table.name);
+            session.warn(SqlState::WARNING, &message);
+        }
+    }
     if names.is_empty() {
         wanted.extend(catalog.tables().cloned());
         if !skips {

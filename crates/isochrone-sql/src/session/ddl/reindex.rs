@@ -135,7 +135,7 @@ fn tables_to_reindex(names: &Names, statement: &Reindex) -> Result<Vec<u32>, Err
         },
         ObjectKind::Schema if !names.has_schema(name) => return Err(no_schema(name)),
         ObjectKind::Schema => stored().filter(|table| table.schema == *name).map(oid).collect(),
-        _ if names.database_oid(name) != Some(names.snapshot.database) => {
+        _ if !name.is_empty() && names.database_oid(name) != Some(names.snapshot.database) => {
             return Err(Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
                 "can only reindex the currently open database",

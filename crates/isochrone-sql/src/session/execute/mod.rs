@@ -8,6 +8,7 @@ pub(crate) mod nested;
 mod read_query;
 mod revert;
 pub(crate) mod rows;
+pub(crate) mod serialize;
 pub(crate) mod snapshots;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Settings, SqlState, Type};
 
 use self::rows::Nothing;
+use self::serialize::Serializer;
 use super::commands::explain::ExplainOptions;
 use super::commands::set::set_to;
 use super::plan::as_of;
@@ -466,6 +468,9 @@ impl Session {
             }
             let mut text =
                 isochrone_plan::explained(&planned.plan, None, explain.shown, self.settings.eval());
+            if explain.memory {
+                text.planning_memory(prepared.memory.held());
+            }
             if explain.summary == Some(true) {
                 let planning_ns = self.ctx.monotonic_ns().saturating_sub(planning_ns);
                 text.time("Planning Time", planning_ns as f64 / 1e6);
@@ -476,12 +481,18 @@ impl Session {
         let (began, waited) = (self.ctx.monotonic_ns(), self.ctx.activity.waited_ns());
         let mut running = self.begin_query(planned.clone(), params);
         running.cursor.analyze();
-        let mut nothing = Nothing;
-        self.resume(&mut running, 0, &mut nothing).await?;
+        let columns = planned.columns().unwrap_or_default();
+        let mut serializer = explain.serialize.map(|format| Serializer::new(self, format, columns));
+        let sink: &mut dyn RowSink =
+            if let Some(serializer) = &mut serializer { serializer } else { &mut Nothing };
+        self.resume(&mut running, 0, sink).await?;
         let elapsed = self.ctx.monotonic_ns().saturating_sub(began);
         let stats = running.cursor.stats().unwrap_or_default();
         let mut text =
             isochrone_plan::explained(&planned.plan, Some(stats), explain.shown, self.settings.eval());
+        if explain.memory {
+            text.planning_memory(prepared.memory.held());
+        }
         if let Some(waits) = self.txn.active().and_then(|t| t.waits.as_ref()) {
             text.time("Read Wait", waits.reads_us() as f64 / 1e3);
         }
@@ -492,6 +503,9 @@ impl Session {
                 }
             }
             text.time("Planning Time", began.saturating_sub(planning_ns) as f64 / 1e6);
+        }
+        serializer.iter().for_each(|serializer| serializer.report(&mut text));
+        if explain.has_summary() {
             text.time("Execution Time", elapsed as f64 / 1e6);
         }
         Ok(text)

@@ -365,6 +365,9 @@ impl Session {
             // What is prepared outlives the variables.
             let variables = variables
                 .filter(|_| !matches!(statement.utility(), Some(Utility::Prepare(_) | Utility::Execute(_))));
+            // In a generic plan, `$1` is no variable.
+            let is_generic = statement.utility().is_some_and(crate::session::commands::explain::is_generic);
+            let variables = variables.filter(|_| !(is_generic && text.contains('$')));
             let (outer, before) =
                 (std::mem::replace(&mut self.nesting.variables, variables), self.txn.catalog());
             let work = async {

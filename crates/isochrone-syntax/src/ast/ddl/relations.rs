@@ -280,6 +280,7 @@ pub struct Reindex {
     /// SYSTEM: of a database, only the system catalogs.
     pub system: bool,
     pub concurrently: bool,
+    /// Empty for the current database.
     pub name: Name,
 }
 

@@ -230,7 +230,8 @@ impl Display for Truncate {
 impl Display for Reindex {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         let kind: &dyn Display = if self.system { &"SYSTEM" } else { &self.kind };
-        write!(f, "REINDEX {}{kind} ", enclosed("(", &self.options, ") "))?;
-        write!(f, "{}{}", when(self.concurrently, "CONCURRENTLY "), path(&self.name))
+        write!(f, "REINDEX {}{kind}", enclosed("(", &self.options, ") "))?;
+        write!(f, "{}", when(self.concurrently, " CONCURRENTLY"))?;
+        if self.name.name.is_empty() { Ok(()) } else { write!(f, " {}", path(&self.name)) }
     }
 }
