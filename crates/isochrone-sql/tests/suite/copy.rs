@@ -152,6 +152,10 @@ async fn defaults_and_checks() {
     }
 }
 
+fn notices(c: &mut Client) -> Vec<String> {
+    c.session.take_notices().iter().map(|notice| notice.message.to_string()).collect()
+}
+
 /// Each of these makes the rows take another way: the loader, batches of inserts, routing, and one at a time.
 const WAYS: [(&str, &str); 4] = [
     ("", ""),
@@ -172,7 +176,8 @@ async fn bad_rows_are_left_out_and_markers_become_defaults_on_every_way() {
         let columns = "id int primary key, s varchar(3) default upper('def'), n serial";
         c.ok(&format!("create table t ({columns}) {clause}; {more}")).await;
         let out = c.copy(r"copy t from stdin (on_error ignore, reject_limit 2, default '\D')", data, 5).await;
-        assert!(out.contains("COPY 3"), "{out}");
+        assert_eq!(out, "COPY 3");
+        assert_eq!(notices(&mut c), ["2 rows were skipped due to data type incompatibility"]);
         assert_eq!(c.rows("select * from t order by id").await, ["1|DEF|1", r"4|\D|2", "5|∅|9"]);
         c.ok("delete from t").await;
         for (options, code) in
@@ -197,10 +202,15 @@ async fn bad_rows_are_left_out_and_markers_become_defaults_on_every_way() {
 #[tokio::test]
 async fn domains_reject_rows_and_give_defaults() {
     let mut c = Client::new(&database()).await;
-    c.ok("create domain d as int not null default 7 check (10 / value > 0); create table t (id int, v d, s text)").await;
-    let copy = "copy t from stdin (format csv, on_error ignore, default 'D', force_null *)";
+    c.ok("create domain d as int not null default 7 check (10 / value > 0)").await;
+    c.ok("create table t (id int, v d, s text)").await;
+    let copy =
+        "copy t from stdin (format csv, on_error ignore, default 'D', force_null *, log_verbosity verbose)";
     let out = c.copy(copy, b"1,D,\"D\"\n2,-1,\n3,,\n4,\"\",\n5,5,\"\"\n", 3).await;
-    assert!(out.contains("COPY 2"), "{out}");
+    assert_eq!(out, "COPY 2");
+    let told = notices(&mut c);
+    assert_eq!(told.len(), 4, "{told:?}");
+    assert!(told[1].ends_with("at line 3 for column \"v\": null input"), "{told:?}");
     assert_eq!(c.rows("select * from t order by id").await, ["1|7|D", "5|5|∅"]);
     assert!(c.copy(copy, b"1,0,\n", 3).await.contains("22012"));
     assert_eq!(c.copy("copy t (id, s) from stdin csv force not null *", b"6,\n", 3).await, "COPY 1");

@@ -92,7 +92,8 @@ async fn new_collations_routines_and_publications_wait_for_the_upgrade() {
         "create publication q with (publish_generated_columns = stored)",
     ];
     for statement in stored {
-        assert!(c.run(statement).await.contains("55000"), "{statement}");
+        let out = c.run(statement).await;
+        assert!(out.contains("has to wait until the upgrade"), "{statement}: {out}");
     }
     store.finish_upgrade();
     for statement in stored {

@@ -156,7 +156,8 @@ async fn generated_columns_are_copied_and_streamed_on_request() {
         CREATE PUBLICATION p FOR TABLE t WITH (publish_generated_columns = stored)";
     run(&there, setup).await;
     let here = common::connect(server.config().dbname("mirror")).await.unwrap();
-    let options = "streaming = parallel, run_as_owner = true, password_required = false, failover = true, origin = none";
+    let options = "streaming = parallel, run_as_owner = true, password_required = false, \
+        failover = true, origin = none";
     let create =
         format!("CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION p WITH ({options})", url(server.sql));
     run(&here, &format!("CREATE TABLE t (id int PRIMARY KEY, twice int)\n{create}")).await;
