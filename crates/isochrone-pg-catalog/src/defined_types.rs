@@ -82,9 +82,6 @@ pub(crate) fn pg_constraint(s: &Source) -> Rows {
             if let Kind::Check(n, _) = c.kind {
                 set!(s, row; conbin: node("CHECK", t.parts.oid, n));
             }
-            if s.is_postgres_18() {
-                set!(s, row; conenforced: true);
-            }
             out.push(row);
         }
     }

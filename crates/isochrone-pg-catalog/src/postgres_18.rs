@@ -43,10 +43,7 @@ pub(crate) fn written_name(column: &str) -> &str {
 pub(crate) fn usual_value(table: &str, column: &str) -> Option<Datum> {
     Some(match (table, column) {
         ("pg_constraint", "conenforced") => true.into(),
-        ("pg_publication", "pubgencols") => "n".into(),
         ("pg_subscription", "substream") => "f".into(),
-        ("pg_subscription", "suborigin") => "any".into(),
-        ("pg_subscription", "subpasswordrequired") => true.into(),
         ("pg_stat_subscription", "worker_type") => "apply".into(),
         ("pg_replication_slots", "failover" | "synced" | "conflicting") => false.into(),
         _ => return None,

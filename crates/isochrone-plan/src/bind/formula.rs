@@ -232,6 +232,10 @@ impl Binder<'_> {
         if self.folds {
             self.expand_virtual(table, &cols, &mut expr)?;
         }
+        // The sequence of an identity column is part of its table.
+        if matches!(yields, Yields::Column(c) if c.is_identity() && c.default.as_deref() == Some(text)) {
+            self.permissions.denied = None;
+        }
         let mut draws = Vec::new();
         expr.rewrite(&mut |e| match e.kind {
             Kind::Col(col) => e.kind = Kind::Slot(col as usize),
