@@ -161,8 +161,10 @@ fn publication_tables(
             let [mut columns, filter] = listed(table, publication.oid, listing)?;
             // From PostgreSQL 18 on, a subscriber takes NULL to include the generated columns.
             if columns.is_null() && names.dialect >= Dialect::Postgres18 {
-                let ids =
-                    listing.positions(table).into_iter().map(|at| Datum::Int2(table.columns[at].id as i16));
+                let ids = listing
+                    .positions(table, publication)
+                    .into_iter()
+                    .map(|at| Datum::Int2(table.columns[at].id as i16));
                 let ids = Vec::from_iter(ids);
                 if !ids.is_empty() {
                     columns = Array::new(Type::Int2, ids).to_vector()?;

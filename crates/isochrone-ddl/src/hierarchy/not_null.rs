@@ -66,7 +66,7 @@ pub(super) async fn follow(
 ) -> Result<(), Error> {
     let is_set = matches!(action, RelationAction::AlterColumn(name, change)
         if *name == column.name && **change == ColumnAction::NotNull(true));
-    let is_stronger = column.not_null > was.not_null || !was.hands_down_not_null();
+    let is_stronger = (column.not_null && !was.not_null) || !was.hands_down_not_null();
     if !column.hands_down_not_null() {
         return match action {
             RelationAction::InheritConstraint(..) if was.hands_down_not_null() => {

@@ -204,7 +204,7 @@ async fn take(
 async fn change_target<'p>(
     p: &'p MergePlan,
     (key, mut action): (&Key, &'p MergeAction),
-    input: &mut Vec<Datum>,
+    input: &mut [Datum],
     outcome: &mut Outcome,
     x: &mut Exec<'_>,
 ) -> Result<bool, Error> {

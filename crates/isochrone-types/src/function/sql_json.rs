@@ -107,5 +107,5 @@ pub fn object(a: &[Datum], c: &EvalContext<'_>) -> Result<Datum> {
 
 /// A document as a `bytea`.
 pub fn bytes(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> {
-    Ok(Datum::bytes(text_of(&a[0])?.as_bytes().to_vec()))
+    Ok(Datum::bytes(text_of(&a[0])?.as_bytes()))
 }
