@@ -10,14 +10,15 @@ NULLABLE = """SELECT table_name, column_name, is_nullable FROM information_schem
     WHERE table_schema = 'public'"""
 
 
-def change(rng: Random) -> str:
+def change(rng: Random, is_uniform: bool) -> str:
+    """NOT VALID is drawn only where parent and child change together: docs/schema.md has the differences."""
     column, enforced = rng.choice("abc"), rng.choice(["ENFORCED", "NOT ENFORCED"])
     name = rng.choice([f"{column}_set", f"{column}_set", f"t_{column}_not_null"])
-    validity = rng.choice(["", " NOT VALID"])
+    validity = rng.choice(["", " NOT VALID"]) if is_uniform else ""
     actions = [
         f"ADD CONSTRAINT {column}_set NOT NULL {column}{validity}",
         f"ADD CONSTRAINT {column}_set NOT NULL {column}{validity}",
-        f"ADD NOT NULL {column}{rng.choice(['', ' NOT VALID', ' NO INHERIT'])}",
+        f"ADD NOT NULL {column}{rng.choice([validity, validity, ' NO INHERIT'])}",
         f"ALTER {column} SET NOT NULL",
         f"ALTER {column} DROP NOT NULL",
         f"DROP CONSTRAINT IF EXISTS {name}",
@@ -27,7 +28,9 @@ def change(rng: Random) -> str:
         f"DROP CONSTRAINT IF EXISTS small, ADD CONSTRAINT small CHECK ({column} < 4) {enforced}{validity}",
         f"ALTER CONSTRAINT known {enforced}",
     ]
-    return f"ALTER TABLE {rng.choice(['t'] * 6 + ['child', 'ONLY t'])} {rng.choice(actions)}"
+    action = rng.choice(actions)
+    targets = ["t"] if is_uniform else ["t", "t", "child", "t" if action.startswith(("ADD", "VALIDATE")) else "ONLY t"]
+    return f"ALTER TABLE {rng.choice(targets)} {action}"
 
 
 def write(rng: Random) -> str:
@@ -65,6 +68,8 @@ def statements(rng: Random) -> Iterator[str]:
                 (f"{table} PARTITION BY LIST (id)", "CREATE TABLE child PARTITION OF t DEFAULT"),
             ]
         )
+        is_uniform = rng.random() < 0.5
         for _ in range(20):
-            yield from (write(rng), write(rng), change(rng), rng.choice([CONSTRAINTS, CONSTRAINTS, NULLABLE]))
+            yield from (write(rng), write(rng), change(rng, is_uniform))
+            yield rng.choice([CONSTRAINTS, CONSTRAINTS, NULLABLE])
         yield from ("TABLE t", "DROP TABLE child, t")
