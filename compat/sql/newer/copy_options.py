@@ -12,6 +12,8 @@ FIELDS = {
     "r": (["{1}", "{}"], ["{a}", "1"]),
     "p": (["1", "7"], ["0", "z"]),
 }
+# Isochrone parses rows in batches before it checks them, so it may report a later line's error first.
+FIELDS_THAT_STOP = FIELDS | {"p": (["1", "7"], ["z"])}
 
 
 def copy(rng: Random) -> tuple[str, str]:
@@ -28,10 +30,10 @@ def copy(rng: Random) -> tuple[str, str]:
         fields += ["D", "D", '"D"']
     if is_csv and rng.random() < 0.2:
         options += [rng.choice(["FORCE_NULL *", "FORCE_NOT_NULL *"])]
-    lines = []
+    lines, drawn = [], FIELDS if "ON_ERROR ignore" in options else FIELDS_THAT_STOP
     for number in range(rng.randint(1, 8)):
         line = [
-            rng.choice(FIELDS[c][1] if rng.random() < 0.1 else FIELDS[c][0] * 3 + fields) for c in columns
+            rng.choice(drawn[c][1] if rng.random() < 0.1 else drawn[c][0] * 3 + fields) for c in columns
         ]
         line += ["extra"] * (rng.random() < 0.005)
         lines.append(("," if is_csv else "\t").join([str(number), *line]) + "\n")

@@ -70,7 +70,8 @@ def query_clauses(rng: Random, kind: str) -> str:
     shape = maybe(
         rng, *WRAPPERS, "OMIT QUOTES", "KEEP QUOTES ON SCALAR STRING", "WITHOUT WRAPPER OMIT QUOTES"
     )
-    return shape + behaviours(rng, kind, "EMPTY ARRAY", "EMPTY OBJECT")
+    # With OMIT QUOTES, PostgreSQL reads the text of an empty object as an array.
+    return shape + behaviours(rng, kind, "EMPTY ARRAY", *["EMPTY OBJECT"] * ("[]" not in kind))
 
 
 def on_error(rng: Random) -> str:
@@ -164,7 +165,8 @@ def statements(rng: Random) -> Iterator[str]:
         # With several rows, their order would decide which error comes first.
         query += f" WHERE id = {rng.randrange(10)}"
         yield query
-        if number % 8 == 0:
+        # Isochrone refuses an invalid constant when the view is created, and PostgreSQL when it is read.
+        if number % 8 == 0 and "JSON('" not in query:
             yield f"CREATE VIEW v{number} AS {query}"
             yield f"TABLE v{number}"
             again = f"'CREATE OR REPLACE VIEW v{number} AS ' || pg_get_viewdef('v{number}')"

@@ -38,6 +38,12 @@ pub(crate) fn put(ctx: &mut DdlContext<'_>, oid: u32, mut grants: Option<Grants>
                 *privileges = if *privileges == MAINTAIN { 0 } else { *privileges | MAINTAIN };
             }
             grants.acls.values_mut().for_each(|acl| acl.0.retain(|item| item[1] != 0));
+        } else if ctx.session_settings.dialect() == Dialect::Postgres15
+            && let Some(privileges) = grants.of_table_owner().filter(|privileges| **privileges == MAINTAIN)
+        {
+            // The owner has given up all that this session is shown.
+            *privileges = 0;
+            grants.acls.values_mut().for_each(|acl| acl.0.retain(|item| item[1] != 0));
         }
         if grants.kind == Kind::Database {
             ctx.database.oid = oid;

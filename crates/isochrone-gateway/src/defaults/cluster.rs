@@ -5,10 +5,10 @@
 //! Invariant DS3: a flag never replaces a value that SQL has set. A flag stays in a node's command line for
 //! years, and a restart must not undo what an operator has chosen since.
 
-use isochrone_base::{Bytes, Key, keyspace, version};
+use isochrone_base::{Bytes, Key, KeyRange, keyspace, version};
 use isochrone_catalog::dialect;
 use isochrone_catalog::settings::Settings;
-use isochrone_kv::{KvStore, KvTxn, Lock, TxnOptions};
+use isochrone_kv::{KvStore, KvTxn, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, upgrade};
 
@@ -42,15 +42,11 @@ fn encode(store: &dyn KvStore, source: u8, name: &str, value: &str) -> Result<By
     Ok([&[source], settings.get(name)?.as_bytes()].concat().into())
 }
 
-/// The names and values of those that are set.
+/// The names and values of those that are set. Every login waits for this, so it is one request.
 pub(super) async fn read(txn: &mut dyn KvTxn) -> Result<Vec<(String, String)>, Error> {
-    let mut all = Vec::new();
-    for name in NAMES {
-        if let Some(row) = txn.get(&key(name), Lock::None).await.map_err(kv_error)? {
-            all.push((name.to_owned(), decode(&row)?.1));
-        }
-    }
-    Ok(all)
+    let page = txn.scan(&KeyRange::prefix(&key("")), super::PAGE).await.map_err(kv_error)?;
+    let row_of = |name| page.rows.iter().find(|(own, _)| *own == key(name)).map(|(_, row)| (name, row));
+    NAMES.into_iter().filter_map(row_of).map(|(name, row)| Ok((name.to_owned(), decode(row)?.1))).collect()
 }
 
 impl Services {

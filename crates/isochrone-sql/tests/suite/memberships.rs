@@ -60,6 +60,45 @@ async fn only_the_cluster_decides_what_createrole_means() {
 }
 
 #[tokio::test]
+async fn a_maintainer_cannot_put_its_code_into_the_owners_routines() {
+    let db = database();
+    let mut root = login(&db, "root").await;
+    root.ok("create function f(int) returns int immutable language plpgsql as 'begin return abs($1); end'")
+        .await;
+    root.ok("create table t (a int primary key); insert into t values (1); create index i on t (f(a))").await;
+    root.ok("create materialized view m as select f(1)").await;
+    root.ok("create user ann in role pg_maintain; create schema mine authorization ann").await;
+    let mut ann = login(&db, "ann").await;
+    ann.ok("create function mine.abs(int) returns int immutable language plpgsql as 'begin raise division_by_zero; end'")
+        .await;
+    ann.ok("set search_path = mine, pg_catalog, public").await;
+    let statements = [
+        "refresh materialized view m",
+        "reindex table t",
+        "reindex index i",
+        "reindex table concurrently t",
+        "reindex schema public",
+    ];
+    for statement in statements {
+        ann.ok(statement).await;
+        assert!(ann.run("select f(1)").await.contains("22012"), "{statement}");
+    }
+    ann.ok("create temp view shadow as select 1").await;
+    for statement in statements {
+        assert!(is_denied(&mut ann, statement).await, "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn under_15_an_owner_can_give_up_all_that_it_is_shown() {
+    let db = database();
+    login(&db, "root").await.ok("create user ann; create table t (); alter table t owner to ann").await;
+    let mut ann = login(&db, "ann").await;
+    ann.ok("revoke select, insert, update, delete, truncate, references, trigger on t from ann; begin").await;
+    assert!(is_denied(&mut ann, "lock t").await);
+}
+
+#[tokio::test]
 async fn under_15_maintain_is_not_shown_and_is_granted_only_by_name() {
     let db = database();
     let mut root = login(&db, "root").await;

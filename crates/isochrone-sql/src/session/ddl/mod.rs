@@ -1,6 +1,7 @@
 //! Runs DDL in the session's transaction.
 
 mod compound;
+mod maintainer;
 pub(crate) mod migration;
 pub(crate) mod online_index;
 pub(crate) mod online_rewrite;

@@ -14,6 +14,7 @@ use isochrone_syntax::ast::{Ddl, ObjectKind, Reindex};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Error, SqlState};
 
+use super::maintainer::restrict_names;
 use super::{Job, ddl_step, with_ddl};
 use crate::session::Session;
 use crate::session::commands::lookup::table_named;
@@ -64,9 +65,16 @@ pub(crate) async fn run(session: &mut Session, statement: &Reindex, alone: bool)
             .ok_or_else(|| Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
     }
     if statement.kind.is_relation() && !concurrently && table.is_none_or(|e| !e.table.is_partitioned()) {
-        with_ddl(session, Job::Statement(&rewrite(statement.kind, statement.name.clone()), "")).await?;
-        return table
-            .map_or(Ok(()), |entry| report_reindexed(&mut session.reporter, statement, &entry.table));
+        let Some(table) = table.map(|entry| &entry.table) else {
+            // This names the fault: the relation is missing, or of another kind.
+            return tables_to_reindex(&names, statement).map(drop);
+        };
+        let name = Name { schema: Some(table.schema.clone()), ..statement.name.clone() };
+        let settings = session.settings.mark();
+        restrict_names(session, table.oid)?;
+        let rewritten = with_ddl(session, Job::Statement(&rewrite(statement.kind, name), "")).await;
+        session.settings.rollback_to(&session.txn, &settings);
+        return rewritten.and_then(|_| report_reindexed(&mut session.reporter, statement, table));
     }
     if !alone {
         let form = match statement.kind {
@@ -77,25 +85,39 @@ pub(crate) async fn run(session: &mut Session, statement: &Reindex, alone: bool)
         return Err(inside_transaction(&format!("REINDEX {form}")));
     }
     for oid in tables_to_reindex(&session.names(), statement)? {
-        let (names, settings) = (session.names(), session.settings().clone());
-        let current = |session: &Session| session.txn.catalog().table_by_oid(oid).map(|e| e.table.clone());
-        let Some(table) = current(session) else { continue };
-        let is_current = !table.named_indexes().any(|index| index.is_outdated());
-        if concurrently
-            && is_current
-            && !isochrone_pg_catalog::has_index_faults(&names, &table, &settings).await?
-        {
+        let settings = session.settings.mark();
+        restrict_names(session, oid)?;
+        let repaired = repair(session, oid, concurrently).await;
+        session.settings.rollback_to(&session.txn, &settings);
+        if let Some(table) = repaired? {
             report_reindexed(&mut session.reporter, statement, &table)?;
-            continue;
-        }
-        let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
-        match ddl_step(session, Job::Statement(&rewrite(ObjectKind::Table, name), "")).await {
-            // It was dropped while its lock was waited for.
-            Err(e) if e.sqlstate == SqlState::UNDEFINED_TABLE && current(session).is_none() => {}
-            result => result.and_then(|_| report_reindexed(&mut session.reporter, statement, &table))?,
         }
     }
     Ok(())
+}
+
+/// Makes the indexes of a table sound, in a transaction of its own. `None` if the table has been dropped.
+async fn repair(
+    session: &mut Session,
+    oid: u32,
+    concurrently: bool,
+) -> Result<Option<Arc<TableDescriptor>>, Error> {
+    let (names, settings) = (session.names(), session.settings().clone());
+    let current = |session: &Session| session.txn.catalog().table_by_oid(oid).map(|e| e.table.clone());
+    let Some(table) = current(session) else { return Ok(None) };
+    let is_current = !table.named_indexes().any(|index| index.is_outdated());
+    if concurrently
+        && is_current
+        && !isochrone_pg_catalog::has_index_faults(&names, &table, &settings).await?
+    {
+        return Ok(Some(table));
+    }
+    let name = Name { database: None, schema: Some(table.schema.clone()), name: table.name.clone() };
+    match ddl_step(session, Job::Statement(&rewrite(ObjectKind::Table, name), "")).await {
+        // It was dropped while its lock was waited for.
+        Err(e) if e.sqlstate == SqlState::UNDEFINED_TABLE && current(session).is_none() => Ok(None),
+        result => result.map(|_| Some(table)),
+    }
 }
 
 /// The messages for a table whose indexes are now sound.

@@ -15,6 +15,7 @@ use isochrone_syntax::builder;
 use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::Error;
 
+use super::maintainer::restrict_names;
 use super::{Job, Made, with_ddl};
 use crate::session::execute::rows::Rows;
 use crate::session::transaction::locks::{REPLANS_MAX, too_many_replans};
@@ -27,6 +28,7 @@ pub(crate) async fn run_view(session: &mut Session, job: Job<'_>) -> Result<Opti
     };
     // Its query is its owner's code, whoever refreshes it.
     let (role, settings, before) = (session.settings.role(), session.settings.mark(), leftovers(session));
+    restrict_names(session, table.oid)?;
     session.act_as_owner(table.oid);
     let is_other = role != session.settings.role();
     let filled = fill_view(session, table).await;
