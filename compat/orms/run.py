@@ -65,6 +65,8 @@ def run(name, work, server, arguments):
             servers.Client(port).ask("CREATE SCHEMA test_schema; CREATE SCHEMA test_schema_2")
         env = dict(os.environ, PGHOST="127.0.0.1", PGPORT=str(port), PGUSER="root", PGDATABASE="isochrone", COLUMNS="300")
         env["DATABASE_URL"] = f"postgres://root@127.0.0.1:{port}/isochrone"
+        if name == "prisma" and server == servers.isochrone:
+            env["PGOPTIONS"] = "-c postgres_version=15"  # Its `db pull` fails on PostgreSQL 18 too.
         arguments = arguments or ARGUMENTS.get(name, [])
         code = subprocess.call(["sh", "-c", command + ' "$@"', "sh", *arguments], cwd=work, env=env, stdout=log, stderr=log)
         log.seek(0)

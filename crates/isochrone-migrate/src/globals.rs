@@ -176,9 +176,9 @@ pub async fn check(source: &Connection, existing: &[String], findings: &mut Find
     let all = source.column("SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1").await?;
     findings.add_all(
         Severity::Warning,
-        "roles that the target has already keep their attributes, passwords and settings",
+        "roles that the target has already keep their attributes, passwords, settings and memberships",
         &Vec::from_iter(all.iter().filter(|role| existing.contains(role))),
-        "Make sure that they stand for the same users, or rename them at the target.",
+        "Make sure that they stand for the same users, or rename them at the target. Drop those of an earlier attempt.",
     );
     let (what, query) = match reads_passwords(source).await? {
         true => (

@@ -173,6 +173,13 @@ const OBJECTS: &[Probe] = &[
     },
     Probe {
         severity: Warning,
+        what: "the privileges of these roles on settings are not copied",
+        query: "SELECT DISTINCT refobjid::regrole::text FROM pg_shdepend
+            WHERE classid = to_regclass('pg_catalog.pg_parameter_acl') ORDER BY 1",
+        remedy: "Let a superuser set those values for them with ALTER ROLE .. SET.",
+    },
+    Probe {
+        severity: Warning,
         what: "the database's connection limit is not copied",
         query: "SELECT datconnlimit FROM pg_database WHERE datname = current_database() AND datconnlimit >= 0",
         remedy: "Limit its roles with ALTER ROLE .. CONNECTION LIMIT.",

@@ -38,7 +38,8 @@ pub async fn prepare(
     let triggers = source.rows::<3>(&replica_triggers()).await?;
     ensure!(
         triggers.is_empty(),
-        "--reverse would fire these triggers a second time, because they are enabled ALWAYS or REPLICA: {}",
+        "--reverse would fire these triggers a second time, because they are enabled ALWAYS or REPLICA: {}\n\
+         Finish without --reverse, or run ALTER TABLE .. ENABLE TRIGGER for them at both servers.",
         listed(triggers.iter().map(|[schema, table, name]| format!("{name} on {schema}.{table}")))
     );
     let name = format!("{PREFIX}{id}_back");

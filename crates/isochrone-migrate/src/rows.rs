@@ -28,7 +28,9 @@ pub async fn difference(pair: &Pair, table: &Table) -> Result<Option<String>> {
         .with_context(|| format!("cannot compare the table {name}"))?;
     Ok(match (&from[0], &to[0]) {
         _ if from == to => None,
-        (expected, found) if expected == found => Some(format!("{name} (other values in {found} rows)")),
+        (expected, found) if expected == found => {
+            Some(format!("{name} (other values in at least one of {found} rows)"))
+        }
         (expected, found) => Some(format!("{name} ({found} rows in place of {expected})")),
     })
 }

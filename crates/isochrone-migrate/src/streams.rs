@@ -23,7 +23,7 @@ const TABLE_COST_BYTES: u64 = 64 << 10;
 /// A slot that is in use is dropped at most so many times, with this pause.
 const DROP_ATTEMPTS_MAX: u32 = 300;
 const DROP_PAUSE: Duration = Duration::from_millis(50);
-pub const START_OVER: &str = "run \"isochrone migrate abort\", drop the target's database, and start again";
+pub const START_OVER: &str = "run \"isochrone migrate abort\", drop the target's database and the roles that start has copied, and start again";
 
 /// A FROM and a WHERE clause for this database's slots of any migration.
 pub fn slots() -> String {

@@ -59,7 +59,7 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
             "c",
             t.parts.next_column_id as usize - 1,
         );
-        set!(s, row; reltype: t.ty.oid());
+        set!(s, row; reltype: t.ty.oid(), relowner: s.owner(t.ty.oid()));
         row
     };
     Ok(all(s).filter(|t| t.ty.is_row()).map(row).collect())

@@ -46,7 +46,11 @@ pub(crate) fn type_rows(s: &Source, oid: u32, name: &str, schema: u32, like: Typ
     let array_name = s.names.array_name(s.names.schema_name(schema).unwrap_or_default(), name);
     set!(s, array; oid: oid + 1, typname: isochrone_syntax::truncated(array_name), typnamespace: schema,
         typelem: oid, typtype: "b", typcategory: "A", typmodin: 0_u32, typmodout: 0_u32);
-    let owner = s.owner(Type::from_oid(oid).and_then(|ty| ty.relation()).unwrap_or(oid));
+    // A table's row type has the table's owner, and a multirange that of its range.
+    let ty = Type::from_oid(oid);
+    let table = ty.and_then(|ty| ty.relation()).filter(|table| s.names.composite_at(*table).is_none());
+    let range = ty.and_then(|ty| ty.range_family()).map(|(range, ..)| range.oid());
+    let owner = s.owner(table.or(range).unwrap_or(oid));
     set!(s, own; typowner: owner, typacl: s.acl(oid, 0));
     set!(s, array; typowner: owner);
     [own, array]

@@ -116,7 +116,8 @@ async fn a_database_moves_in_and_back() {
 
     run(&migration.target().await, "UPDATE customers SET name = 'behind its back' WHERE id = 50").await;
     run(&migration.target().await, "UPDATE measures SET large = large + 0.125").await;
-    let differ = "these tables differ: public.customers (other values in 201 rows), public.measures (";
+    let differ =
+        "these tables differ: public.customers (other values in at least one of 201 rows), public.measures (";
     migration.expect("finish --yes", 1, &[differ, "takes writes again"]);
     run(&migration.source().await, &format!("{CHANGES}\nCREATE INDEX late ON audit (customer)")).await;
     migration.expect("finish --yes", 1, &["schema has changed since start: index public.late"]);
