@@ -7,6 +7,7 @@ answer. What follows `~` is kept. `golden.rs` describes the kinds of lines.
 """
 import subprocess
 import sys
+from pathlib import Path
 
 PRELUDE = """
 SET TimeZone = 'UTC';
@@ -54,7 +55,7 @@ def statement(line):
 
 
 def main(path, *psql):
-    lines = open(path, encoding="utf-8").read().split("\n")[:-1]
+    lines = Path(path).read_text(encoding="utf-8").split("\n")[:-1]
     script = PRELUDE + "\n".join(map(statement, lines))
     done = subprocess.run([*psql, "-XAtq", "-vON_ERROR_STOP=1"], input=script, stdout=subprocess.PIPE,
                           encoding="utf-8", check=True)
