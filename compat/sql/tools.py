@@ -56,7 +56,7 @@ KNOWN_IN_DUMPS = [
 KNOWN_IN_DESCRIPTIONS = [
     # Definitions are laid out otherwise. The dumps show that they mean the same.
     (r"(?s)(View definition:\n SELECT).*?;", r"\1"),
-    (r"(?s)(VIEW \S+( WITH \(\S+\))? AS\n SELECT|BEGIN ATOMIC).*", r"\1"),
+    (r"(?s)(VIEW \S+(\n WITH \(\S+\))? AS\n SELECT|BEGIN ATOMIC).*", r"\1"),
     (r"""::(numeric|text)|[()"]""", ""),
     (r"gbtreekey8", "integer"),
     (r"(?s)\nshop\|weights\|shop.weights\|double.*|\n5 rows\n?", ""),  # The constructors of a range type.

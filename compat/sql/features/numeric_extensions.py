@@ -66,6 +66,8 @@ def of_integers(rng: Random) -> list[str]:
 
 def of_scalars(rng: Random) -> list[str]:
     pairs = [" <-> ".join(f"'{x}'::{name}" for x in rng.choices(xs, k=2)) for name, xs in SCALARS.items()]
+    # The largest interval is `infinity`, as from PostgreSQL 17 on.
+    pairs = [f"least({pair}, '1000 years')" if "timestamp" in pair else pair for pair in pairs]
     # PostgreSQL's minor releases disagree about NaN, and about two equal infinities.
     return [*pairs, "'Infinity'::float4 <-> '-Infinity'::float4, '-1.5'::float4 <-> 'Infinity'::float4"]
 
