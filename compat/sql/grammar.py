@@ -109,7 +109,7 @@ def main() -> None:
     if args.record:
         record(args.record)
         return
-    directory = os.path.abspath(args.source or fetch())
+    directory = os.path.abspath(args.source or fetch(15))
     files = sorted(Path(directory, "sql").glob("*.sql"))
     texts = [sql for file in files for sql, _, _ in statements(directory, file.stem)]
     if args.mutations:
