@@ -141,6 +141,8 @@ pub const ROLE_COMMENTS: u32 = 4;
 pub const SUBSCRIPTION_HEALTH: u32 = 4;
 /// The catalog and its definitions may have what PostgreSQL 16 to 18 added.
 pub const POSTGRES_18: u32 = 4;
+/// Pinned rows stay in their region, shards have non-voting replicas, and tables have localities.
+pub const REGIONS: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -11,6 +11,10 @@ fn is_tier(text: &str) -> bool {
     text.split_once('=').is_some_and(|(key, value)| !key.is_empty() && !value.is_empty())
 }
 
+fn region_of(tier: &str) -> Option<&str> {
+    tier.strip_prefix("region=")
+}
+
 impl FromStr for Locality {
     type Err = String;
 
@@ -34,6 +38,11 @@ impl Locality {
     /// The widest domain, such as `region=eu`.
     pub fn widest(&self) -> Option<&str> {
         self.0.first().map(String::as_str)
+    }
+
+    /// The value of the key `region`.
+    pub fn region(&self) -> Option<&str> {
+        self.0.iter().find_map(|tier| region_of(tier))
     }
 
     /// The domain with this key, and those around it.
@@ -73,6 +82,11 @@ impl Conditions {
         lists.map(|list| Conditions::parse(inside(list.trim_start_matches([' ', ',']), '[', ']')?)).collect()
     }
 
+    /// The region that they require.
+    pub(crate) fn region(&self) -> Option<&str> {
+        self.0.iter().filter(|(required, _)| *required).find_map(|(_, tier)| region_of(tier))
+    }
+
     pub(crate) fn admit(&self, locality: &Locality) -> bool {
         self.0.iter().all(|(required, tier)| locality.0.contains(tier) == *required)
     }
@@ -109,6 +123,11 @@ impl Constraints {
             count.map_or(replicas.len(), usize::from).saturating_sub(admitted)
         };
         self.0.iter().map(missing).sum()
+    }
+
+    /// The region that they require of all replicas.
+    pub(crate) fn region(&self) -> Option<&str> {
+        self.0.iter().filter(|(_, count)| count.is_none()).find_map(|(conditions, _)| conditions.region())
     }
 
     /// Does each of them admit one of these nodes?

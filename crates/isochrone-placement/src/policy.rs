@@ -252,6 +252,11 @@ impl Zone {
         if nodes <= self.replicas { self.bytes_max_few_nodes } else { self.bytes_max }
     }
 
+    /// The region in which its leaders belong, if the settings name one.
+    pub fn home(&self) -> Option<&str> {
+        self.constraints.region().or_else(|| self.lease_preferences.first()?.region())
+    }
+
     /// Can its leaders be on more than one of these nodes? Otherwise a split spreads no load, and makes commits dearer.
     pub fn spreads_leaders(&self, nodes: &[Locality]) -> bool {
         let mut admitted = self.lease_preferences.iter().map(|c| nodes.iter().filter(|n| c.admit(n)).count());

@@ -123,6 +123,8 @@ pub(crate) struct SimNet {
     /// Every message takes this long, in microseconds; 0: as usual.
     fixed_us: AtomicU64,
     regions: bool,
+    /// Every message to another region takes this much longer, in microseconds; `u64::MAX`: as in [`ONE_WAY_MS`].
+    far_us: AtomicU64,
 }
 
 impl SimNet {
@@ -140,12 +142,18 @@ impl SimNet {
             random_again: SplitMix64::split(options.seed, "network call-again"),
             fixed_us: AtomicU64::new(0),
             regions: options.regions,
+            far_us: AtomicU64::new(u64::MAX),
         }
     }
 
     /// From now on every message takes this long.
     pub(crate) fn set_delay(&self, delay: Duration) {
         self.fixed_us.store(delay.as_micros() as u64, Ordering::Relaxed);
+    }
+
+    /// From now on all regions are this far apart, one way.
+    pub(crate) fn set_far_delay(&self, delay: Duration) {
+        self.far_us.store(delay.as_micros() as u64, Ordering::Relaxed);
     }
 
     /// The messages so far, with two for each call. The periodic calls between all pairs are left out: no
@@ -179,8 +187,12 @@ impl SimNet {
     fn put(&self, s: &mut State, to: NodeId, after: Duration, envelope: Envelope) {
         s.sent += 1;
         let (a, b) = (region(envelope.from), region(to));
-        let after =
-            after + Duration::from_millis(if self.regions && a != b { ONE_WAY_MS[a + b - 1] } else { 0 });
+        let after = after
+            + match self.far_us.load(Ordering::Relaxed) {
+                _ if !self.regions || a == b => Duration::ZERO,
+                u64::MAX => Duration::from_millis(ONE_WAY_MS[a + b - 1]),
+                micros => Duration::from_micros(micros),
+            };
         let held = s.clogged.get(&(envelope.from, to)).copied().unwrap_or_default();
         let key = ((s.now + after + s.streams.delay(envelope.from, to)).max(held), s.sent);
         s.on_the_way.insert(key, (to, envelope));

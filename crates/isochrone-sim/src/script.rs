@@ -44,6 +44,7 @@ pub mod placement;
 pub mod queues;
 pub mod races;
 pub mod reclaims;
+pub mod regions;
 pub mod registers;
 pub mod regrouping;
 pub mod repairs;

@@ -13,6 +13,7 @@ mod hubs;
 mod notices;
 mod placement;
 mod reads;
+mod regions;
 mod round_trips;
 mod seeded;
 mod sequences;

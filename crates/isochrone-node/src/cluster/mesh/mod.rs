@@ -123,6 +123,12 @@ impl Mesh {
         lock(&self.topology).delayed_nodes()
     }
 
+    /// The region of this node or of a peer. `None`: it has none, or has sent no probe yet.
+    pub(crate) fn region_of(&self, node: NodeId) -> Option<String> {
+        let domain: Locality = lock(&self.topology).region_of(node)?.parse().ok()?;
+        domain.region().map(str::to_owned)
+    }
+
     /// How this node compares with its peers.
     pub fn pace(&self) -> Pace {
         lock(&self.topology).vitals().pace

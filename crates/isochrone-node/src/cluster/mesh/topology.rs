@@ -25,8 +25,8 @@ const HELD_PROBES_IGNORED_FOR: Duration = Duration::from_millis(1_500);
 #[derive(Default)]
 struct Peer {
     detector: Detector,
-    /// It is in this node's region.
-    is_near: bool,
+    /// Its region, with the domains around that. `None`: it has sent no probe yet.
+    region: Option<String>,
     /// Its newest report, and the time since that arrived.
     report: Option<(Report, Duration)>,
     /// `None`: it is unreachable.
@@ -215,7 +215,8 @@ impl Topology {
         let is_outage = self.since_outage == Some(Duration::ZERO) && !bank::has("outage-counts-as-delay");
         let has_held =
             |peer: &Peer| is_outage && peer.detector.is_on_probation_since(HELD_PROBES_IGNORED_FOR);
-        let near = self.peers.iter().filter(|(_, peer)| peer.is_near && !has_held(peer));
+        let is_near = |peer: &Peer| peer.region.as_ref() == Some(&self.region);
+        let near = self.peers.iter().filter(|(_, peer)| is_near(peer) && !has_held(peer));
         let excess = |(node, peer): (&NodeId, &Peer)| {
             let (out, back) = (peer.detector.link(*node), peer.report()?.link(self.own.node)?);
             (out.state != LinkState::Down).then_some(out.excess.min(back.excess))
@@ -250,10 +251,15 @@ impl Topology {
         detector.state() != before
     }
 
+    /// The region of this node or of a peer, with the domains around that.
+    pub(super) fn region_of(&self, node: NodeId) -> Option<&str> {
+        if node == self.own.node { Some(&self.region) } else { self.peers.get(&node)?.region.as_deref() }
+    }
+
     /// Takes in a probe or an answer. Returns whether it changes the state of some link.
     pub(super) fn receive(&mut self, from: NodeId, probe: Probe) -> bool {
         let Some(sender) = self.peers.get_mut(&from) else { return false };
-        sender.is_near = probe.region == self.region;
+        sender.region = Some(probe.region);
         let mut has_changed = false;
         for report in probe.reports {
             let Some(peer) = self.peers.get_mut(&report.node) else { continue };

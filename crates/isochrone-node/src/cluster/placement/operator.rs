@@ -232,6 +232,10 @@ impl Placement for Cluster {
         self.placing.known()
     }
 
+    fn region_of(&self, node: NodeId) -> Option<String> {
+        self.mesh.region_of(node)
+    }
+
     fn configure<'a>(
         &'a self,
         target: Target,

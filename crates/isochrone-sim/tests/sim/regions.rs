@@ -1,0 +1,15 @@
+//! Clusters over three regions.
+
+use isochrone_sim::script::regions::costs;
+
+#[test]
+fn plain_reads_and_writes_stay_in_their_region() {
+    let schema = [
+        "CREATE TABLE near (id int PRIMARY KEY)",
+        "CREATE TABLE far (id int PRIMARY KEY)",
+        "ALTER TABLE near CONFIGURE ZONE USING num_replicas = 1, constraints = '[+region=1]'",
+    ];
+    let statements =
+        ["INSERT INTO near VALUES ({n})", "SELECT * FROM near WHERE id = 0", "INSERT INTO far VALUES ({n})"];
+    assert_eq!(costs::of_statements(1, &schema, &statements), Ok(vec![0, 0, 2]));
+}
