@@ -80,6 +80,10 @@ struct State {
     /// What made an operation fail since the disk was last whole.
     failed: Option<Fault>,
     dead: bool,
+    /// Text that must not be written here.
+    forbidden: Vec<String>,
+    /// The first write of such text, and the name of its file.
+    forbidden_write: Option<(String, PathBuf)>,
 }
 
 /// A simulated file system. Cloning shares it: the disk outlives the program that crashed.
@@ -161,6 +165,16 @@ impl MemDisk {
         s.free_inodes();
     }
 
+    /// From now on, [`MemDisk::forbidden_write`] reports a write that leaves this text in a file.
+    pub fn forbid(&self, text: &str) {
+        self.lock().forbidden.push(text.to_owned());
+    }
+
+    /// The first forbidden text that was written, and its file. Removing the file does not undo that.
+    pub fn forbidden_write(&self) -> Option<(String, PathBuf)> {
+        self.lock().forbidden_write.clone()
+    }
+
     /// A disk that holds the same; what happens to either is not seen by the other.
     pub fn fork(&self) -> MemDisk {
         MemDisk(Arc::new(Mutex::new(State { handles: BTreeMap::new(), ..self.lock().clone() })))
@@ -169,7 +183,8 @@ impl MemDisk {
     /// Holds what another disk holds, as after a restore.
     pub fn restore(&self, from: &MemDisk) {
         let (copy, mut s) = (from.lock().clone(), self.lock());
-        *s = State { handles: std::mem::take(&mut s.handles), ..copy };
+        let forbidden = std::mem::take(&mut s.forbidden);
+        *s = State { handles: std::mem::take(&mut s.handles), forbidden, ..copy };
     }
 
     /// The files that survive a power cut, and their sizes in bytes.
@@ -246,6 +261,20 @@ impl State {
         let named = self.names.values().chain(self.durable_names.values());
         let used = std::collections::BTreeSet::from_iter(named.chain(self.handles.keys()));
         self.inodes.retain(|inode, _| used.contains(inode));
+    }
+
+    /// Looks for forbidden text that has a byte among those just written.
+    fn inspect(&mut self, inode: u64, written: std::ops::Range<usize>) {
+        let bytes = &self.inodes[&inode].cached;
+        let is_written = |text: &&String| {
+            let reach = text.len().saturating_sub(1);
+            let around = written.start.saturating_sub(reach)..bytes.len().min(written.end + reach);
+            String::from_utf8_lossy(&bytes[around]).contains(*text)
+        };
+        if let Some(text) = self.forbidden.iter().find(is_written) {
+            let name = self.names.iter().find(|(_, named)| **named == inode).map(|(name, _)| name.clone());
+            self.forbidden_write.get_or_insert((text.clone(), name.unwrap_or_default()));
+        }
     }
 
     fn heal(&mut self) {
@@ -343,6 +372,7 @@ impl DiskFile for MemFile {
             }
             inode.cached[from..to].copy_from_slice(buf);
             inode.dirty.extend(from / SECTOR_BYTES..to.div_ceil(SECTOR_BYTES));
+            s.inspect(self.inode, from..to);
             Ok(())
         })
     }

@@ -133,6 +133,7 @@ impl Fleet {
                     *pause = None;
                     let found = life.step(self.now);
                     let panicked = panics::take();
+                    self.world.check_residency(node)?;
                     if self.world.machines[&node].disk.is_dead() {
                         // Whatever else a dying node reports is not a finding.
                         self.world.fault("power cut", &[u64::from(node.0)]);

@@ -182,6 +182,21 @@ impl World {
         *self.roster().moved.get(&node).unwrap_or(&node)
     }
 
+    /// From now on, no node outside the region may write this text to its disk (SIM94). Tables are compressed,
+    /// so it should have eight or more letters without a pattern.
+    pub(crate) fn forbid(&self, marker: &str, region: usize) {
+        let abroad = self.machines.iter().filter(|(node, _)| crate::net::region(**node) != region);
+        abroad.for_each(|(_, machine)| machine.disk.forbid(marker));
+    }
+
+    pub(crate) fn check_residency(&self, node: NodeId) -> Result<(), Found> {
+        let Some((marker, file)) = self.machines[&node].disk.forbidden_write() else { return Ok(()) };
+        Err(Found::new(
+            "SIM94",
+            format!("node {node} writes {marker} of another region to {}", file.display()),
+        ))
+    }
+
     /// Puts the disks of two nodes into each other's machines.
     pub(crate) fn swap(&self, a: NodeId, b: NodeId) {
         let (of_a, of_b) = (self.machine_of(a), self.machine_of(b));

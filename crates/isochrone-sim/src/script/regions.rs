@@ -4,6 +4,7 @@
 //! and its leader in region 0. So a client in region 1 is far from it, and from its quorum.
 
 pub mod costs;
+pub mod residency;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,11 @@ impl Stage {
         self.balanced()?;
         self.world.net.set_far_delay(FAR_ROUND_TRIP / 2);
         self.wait(10 * FAR_ROUND_TRIP)
+    }
+
+    /// See [`crate::world::World::forbid`].
+    pub(crate) fn forbid(&self, marker: &str, region: usize) {
+        self.world.forbid(marker, region);
     }
 
     /// Runs a client of a node to its end.
