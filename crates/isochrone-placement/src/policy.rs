@@ -13,12 +13,15 @@ use isochrone_base::{Key, KeyRange, NodeId, RangeSet, keyspace};
 use crate::locality::{Conditions, Constraints, Locality};
 
 /// Names and defaults of the settings of a zone.
-pub const ZONE_SETTINGS: [(&str, &str); 5] = [
+pub const ZONE_SETTINGS: [(&str, &str); 8] = [
     ("num_replicas", "3"),
     ("constraints", "[]"),
     ("lease_preferences", "[]"),
     ("gc.ttlseconds", "90000"),
     ("range_max_bytes", "134217728"),
+    ("num_voters", "all"),
+    ("voter_constraints", "[]"),
+    ("global_reads", "false"),
 ];
 /// The default of `range_max_bytes` where every node has every shard. There are no bytes to balance, and
 /// commits in one shard take one log entry.
@@ -41,6 +44,8 @@ pub const CLUSTER_SETTINGS: [(&str, &str); 12] = [
 /// Settings of all targets together, and bytes of one value; more are refused.
 const SETTINGS_MAX: usize = 10_000;
 const VALUE_BYTES_MAX: usize = 1_024;
+/// The most that `num_replicas` may be, with the replicas that do not vote.
+const REPLICAS_MAX: u64 = 32;
 /// The one setting of a node.
 const INTENT: &str = "intent";
 /// In encoded settings, the database of a table for which none is given: the cluster's first.
@@ -108,10 +113,31 @@ impl Settings {
         if value.len() > VALUE_BYTES_MAX || (self.0.len() >= SETTINGS_MAX && !self.0.contains_key(&key)) {
             return Err(format!("there may be {SETTINGS_MAX} settings of {VALUE_BYTES_MAX} bytes each"));
         }
+        // Without a number of voters all replicas vote, and only some numbers of them make sense.
+        if name == "num_replicas" && self.get(target, "num_voters").is_none_or(|voters| voters == "all") {
+            voters(value).map_err(|why| format!("invalid value for \"{name}\": {why}"))?;
+        }
         let checked = Zone::default().set(name, value).and(Policy::default().set(name, value));
         checked.map_err(|why| format!("invalid value for \"{name}\": {why}"))?;
         self.0.insert(key, value.to_string());
         Ok(())
+    }
+
+    /// Sets the values of one statement, which may depend on each other.
+    ///
+    /// # Errors
+    /// As for [`Settings::set`], or the target would have more voters than replicas.
+    pub fn set_all(&mut self, target: Target, values: &[(String, Option<String>)]) -> Result<(), String> {
+        let mut voters_first = Vec::from_iter(values);
+        voters_first.sort_by_key(|(name, _)| name != "num_voters");
+        voters_first.into_iter().try_for_each(|(name, value)| self.set(target, name, value.as_deref()))?;
+        let number = |name| self.get(target, name)?.parse::<usize>().ok();
+        match number("num_voters").zip(number("num_replicas")) {
+            Some((voters, replicas)) if voters > replicas => {
+                Err(format!("num_voters is {voters}, which is more than num_replicas ({replicas})"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A value that was set on this very target.
@@ -217,6 +243,18 @@ fn count(text: &str, min: u64, max: u64) -> Result<u64, String> {
     number(text, &[("", 1)], min..=max).ok_or_else(|| format!("expected a number from {min} to {max}"))
 }
 
+fn voters(text: &str) -> Result<usize, &'static str> {
+    text.parse().ok().filter(|n| [1, 3, 5, 7].contains(n)).ok_or("expected 1, 3, 5 or 7")
+}
+
+fn boolean(text: &str) -> Result<bool, &'static str> {
+    match &*text.to_ascii_lowercase() {
+        "true" | "on" => Ok(true),
+        "false" | "off" => Ok(false),
+        _ => Err("expected true or false"),
+    }
+}
+
 fn bytes(text: &str) -> Result<u64, &'static str> {
     let units = [("", 1), ("kB", 1 << 10), ("MB", 1 << 20), ("GB", 1 << 30)];
     number(text, &units, 1 << 10..=1 << 40).ok_or("expected a size from 1kB to 1024GB")
@@ -234,8 +272,16 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
 pub struct Zone {
     /// Voters of each shard: 1, 3, 5 or 7.
     pub replicas: usize,
-    /// Where they may be.
+    /// The setting `num_replicas`, which also counts the replicas without a vote.
+    pub(crate) all_replicas: usize,
+    /// The setting `num_voters`; `None`: all replicas vote.
+    pub(crate) voters_set: Option<usize>,
+    /// Where the replicas may be, with or without a vote.
     pub constraints: Constraints,
+    /// Where the voters may be, within that.
+    pub voter_constraints: Constraints,
+    /// Each region that the constraints admit has a replica, which answers strong reads.
+    pub global_reads: bool,
     /// Where the leader shall be, best first.
     pub(crate) lease_preferences: Vec<Conditions>,
     /// How long old versions are kept; `None`: as each node was told.
@@ -254,7 +300,13 @@ impl Zone {
 
     /// The region in which its leaders belong, if the settings name one.
     pub fn home(&self) -> Option<&str> {
-        self.constraints.region().or_else(|| self.lease_preferences.first()?.region())
+        let required = self.constraints.region().or_else(|| self.voter_constraints.region());
+        required.or_else(|| self.lease_preferences.first()?.region())
+    }
+
+    /// The replicas without a vote that the settings ask for. Global reads may need more.
+    pub fn non_voters(&self) -> usize {
+        self.all_replicas.saturating_sub(self.replicas)
     }
 
     /// Can its leaders be on more than one of these nodes? Otherwise a split spreads no load, and makes commits dearer.
@@ -263,13 +315,25 @@ impl Zone {
         admitted.find(|count| *count > 0).unwrap_or(nodes.len()) > 1
     }
 
+    /// An even number of voters survives no more than the odd one below it.
+    fn count_voters(&mut self) {
+        self.replicas = self.voters_set.unwrap_or(7).min((self.all_replicas - 1) | 1);
+    }
+
     /// Other names are passed over.
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "num_replicas" => {
-                self.replicas =
-                    value.parse().ok().filter(|n| [1, 3, 5, 7].contains(n)).ok_or("expected 1, 3, 5 or 7")?
+                self.all_replicas = count(value, 1, REPLICAS_MAX)? as usize;
+                self.count_voters();
             }
+            "num_voters" => {
+                self.voters_set = if value == "all" { None } else { Some(voters(value)?) };
+                self.all_replicas = self.all_replicas.max(self.voters_set.unwrap_or(1));
+                self.count_voters();
+            }
+            "voter_constraints" => self.voter_constraints = value.parse()?,
+            "global_reads" => self.global_reads = boolean(value)?,
             "constraints" => self.constraints = value.parse()?,
             "lease_preferences" => self.lease_preferences = Conditions::parse_lists(value)?,
             "gc.ttlseconds" => self.ttl = Some(Duration::from_secs(count(value, 1, i32::MAX as u64)?)),
@@ -354,6 +418,8 @@ impl Policy {
         policy.zones.retain(|_, zone| before.replace(zone.clone()).as_ref() != Some(zone));
         // Everything needs the system keys and the catalog: they last as long as any table.
         default.replicas = policy.zones.values().map(|z| z.replicas).max().unwrap_or(default.replicas);
+        // Every node renews its lease there, and must not wait for all regions.
+        default.global_reads = false;
         policy.zones.insert(Key::new(), Arc::new(default));
         Policy { settings, ..policy }
     }

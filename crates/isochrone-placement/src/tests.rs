@@ -376,6 +376,32 @@ fn with_no_more_nodes_than_replicas_shards_split_later_unless_a_size_was_set() {
 }
 
 #[test]
+fn replicas_are_divided_into_voters_and_others() {
+    let counts = |of_cluster: &[(&str, &str)], of_table: &[(&str, &str)]| {
+        let mut settings = Settings::default();
+        for (target, values) in [(Target::Cluster, of_cluster), (Target::Table(TABLE), of_table)] {
+            let values = Vec::from_iter(values.iter().map(|(n, v)| (n.to_string(), Some(v.to_string()))));
+            settings.set_all(target, &values)?;
+        }
+        let policy = Policy::new(settings, &[(Target::Table(TABLE), vec![table_range(101)])].into());
+        let zone = policy.zone(&table_range(101).start);
+        Ok::<_, String>((zone.replicas, zone.non_voters()))
+    };
+    let four = [("num_replicas", "4"), ("num_voters", "3")];
+    assert_eq!(counts(&[], &[("num_replicas", "5")]), Ok((5, 0)));
+    assert_eq!(counts(&[], &four), Ok((3, 1)));
+    assert_eq!(counts(&[], &[("num_voters", "1")]), Ok((1, 2)));
+    assert_eq!(counts(&[], &[("num_voters", "5")]), Ok((5, 0)));
+    assert_eq!(counts(&four, &[("num_replicas", "7")]), Ok((3, 4)));
+    assert_eq!(counts(&four, &[("num_replicas", "1")]), Ok((1, 0)));
+    assert_eq!(counts(&four, &[("num_replicas", "5"), ("num_voters", "all")]), Ok((5, 0)));
+    assert!(counts(&[], &[("num_replicas", "3"), ("num_voters", "5")]).is_err());
+    assert!(counts(&[], &[("num_replicas", "33"), ("num_voters", "5")]).is_err());
+    assert!(counts(&[], &[("num_voters", "2")]).is_err());
+    assert!(counts(&[], &[("global_reads", "1x")]).is_err());
+}
+
+#[test]
 fn bad_values_are_refused() {
     for (name, value) in [
         ("num_replicas", "2"),

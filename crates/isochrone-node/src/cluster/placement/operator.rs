@@ -6,8 +6,8 @@ use isochrone_kv::placement::{Compared, Placement};
 use isochrone_kv::{Error, ScanOptions};
 use isochrone_net::BoxFuture;
 use isochrone_placement::{
-    Health, Intent, Reason, Settings, Status, Survey, Target, TargetReplicas, Unavailable, explain,
-    explain_traffic,
+    Health, Intent, Reason, Settings, Status, Survey, Target, TargetReplicas, Unavailable, ZONE_SETTINGS,
+    explain, explain_traffic,
 };
 use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
@@ -244,17 +244,21 @@ impl Placement for Cluster {
         Box::pin(async move {
             let since = |name: &str| match name {
                 "regroup_load" | "group_max_bytes" => version::RANGE_SETS,
+                "num_voters" | "voter_constraints" | "global_reads" => version::REGIONS,
                 _ if name.starts_with("etcd_") || name.starts_with("kafka_") => version::SEQUENCES,
                 _ => version::OLDEST,
             };
-            if !values.iter().all(|(name, _)| self.version().has(since(name))) {
+            // CONFIGURE ZONE DISCARD names all settings of a zone, in every version.
+            let is_discarded = |name: &str, value: &Option<String>| {
+                value.is_none() && ZONE_SETTINGS.iter().any(|s| s.0 == name)
+            };
+            if !values
+                .iter()
+                .all(|(name, value)| is_discarded(name, value) || self.version().has(since(name)))
+            {
                 return Err(Error::Unavailable(version::refusal_with_hint("this setting")));
             }
-            let set = |stored: &mut super::Stored| {
-                values
-                    .iter()
-                    .try_for_each(|(name, value)| stored.settings.set(target, name, value.as_deref()))
-            };
+            let set = |stored: &mut super::Stored| stored.settings.set_all(target, values);
             self.edit(&set).await.map(drop)
         })
     }

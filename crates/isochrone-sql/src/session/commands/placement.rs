@@ -350,10 +350,13 @@ async fn configure(
     values: &[(String, Option<String>)],
 ) -> Result<(), Error> {
     let mut checked = Settings::default();
-    for (name, value) in values {
-        checked.set(target, name, value.as_deref()).map_err(Error::invalid_parameter)?;
+    // The number of replicas is checked against that of the voters.
+    if values.iter().any(|(name, _)| name == "num_replicas" || name == "num_voters") {
+        checked = placement.settings().await.map_err(kv_error)?;
     }
-    if let Some(Ok(constraints)) = checked.get(target, "constraints").map(str::parse::<Constraints>) {
+    checked.set_all(target, values).map_err(Error::invalid_parameter)?;
+    let lists = values.iter().filter(|(name, _)| name == "constraints" || name == "voter_constraints");
+    for constraints in lists.filter_map(|(_, value)| value.as_ref()?.parse::<Constraints>().ok()) {
         let nodes = placement.survey().await.map_err(kv_error)?.nodes;
         if !constraints.admit_some(nodes.values().map(|n| &n.locality)) {
             return Err(Error::invalid_parameter("a constraint matches no node")

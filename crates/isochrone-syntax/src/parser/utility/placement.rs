@@ -102,6 +102,9 @@ impl Parser<'_> {
         if self.eat("default") {
             return Ok((name, None));
         }
+        if let Some(truth) = ["true", "false"].into_iter().find(|truth| self.eat(truth)) {
+            return Ok((name, Some(truth.into())));
+        }
         Ok((name, Some(if self.is_string() { self.string()? } else { self.integer::<u64>()?.to_string() })))
     }
 }
