@@ -27,6 +27,7 @@ isochrone_base::bugs! {
     "catalog-skips-a-change" [CAT6] "a gateway applies recent changes of the catalog without an earlier one";
     "catalog-outlives-recovery" [CAT2] "a gateway keeps a schema change that recovery has taken back";
     "new-labels-not-told" [SIM71] "a gateway meets an enum label before it has heard of it";
+    "zones-not-told" [SIM71] "other gateways learn of a new zone only seconds after its statement has returned";
     "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";
     "slot-begins-during-a-leap" [SIM45] "a slot's journals begin only after a leap of the clock";

@@ -163,15 +163,15 @@ impl Database {
         }
     }
 
-    /// See [`CatalogCache::refresh`]. Under a new lease it also looks for slots (JN3).
+    /// See [`CatalogCache::refresh`]. Under a new lease it also looks for slots (JN3), and reads the zones (ZN1).
     fn refresh(&self) -> BoxFuture<'_, Result<bool, Error>> {
-        let find_slots = async {
+        let under_new_lease = async {
             if !bank::has("new-gateway-keeps-no-journal") {
                 self.journals.refresh(&*self.store, self.locks()).await?;
             }
-            Ok(())
+            self.read_zones().await
         };
-        self.schema.catalog.refresh(&self.store, Box::pin(find_slots))
+        self.schema.catalog.refresh(&self.store, Box::pin(under_new_lease))
     }
 
     /// The schema lease that a transaction may commit under which began when the lease had been lost `losses` times:

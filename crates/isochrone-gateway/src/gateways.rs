@@ -75,6 +75,8 @@ pub const HOLD_MAX: Duration = Duration::from_secs(3_600);
 pub const TELL_WAIT_MAX: Duration = Duration::from_secs(12);
 /// A gateway answers Waiting after this, so that it is not taken for dead; its request for the table stays.
 const ANSWER_WAIT: Duration = Duration::from_secs(1);
+/// The same while it reads the settings of zones, which may take several round trips to another region.
+const ZONES_WAIT: Duration = Duration::from_secs(2);
 /// How often a committed change is told again before the statement returns with a warning, and the pause between.
 const PUBLISH_ATTEMPTS_MAX: usize = 4;
 const PUBLISH_PAUSE: Duration = Duration::from_millis(250);
@@ -143,6 +145,10 @@ impl Database {
                 self.statistics.announce(table_id, taken);
                 Ok(Answer::Done)
             }
+            Message::Zones => match self.timer().timeout(ZONES_WAIT, self.read_zones()).await {
+                Some(read) => read.map(|()| Answer::Done).map_err(|e| e.to_string()),
+                None => Ok(Answer::Waiting),
+            },
             Message::Notified { at } => {
                 self.notifier.wake(at);
                 Ok(Answer::Done)
@@ -238,6 +244,11 @@ pub async fn announce_labels(
     is_heard
         .then_some(())
         .ok_or_else(|| kv::Error::Unavailable("a node has not heard of the new enum labels".into()))
+}
+
+/// Has every gateway read the settings of zones (ZN1). False: some have not, and do so within seconds.
+pub(crate) async fn announce_zones(db: &Arc<Database>) -> bool {
+    publish_within(db, &Message::Zones, PUBLISH_ATTEMPTS_MAX, PUBLISH_PAUSE).await
 }
 
 /// A committed change is told to all; false: not all have heard it yet, and it is told on in the background.

@@ -43,3 +43,4 @@ pub mod topics;
 pub mod usage;
 pub mod versions;
 pub mod waits;
+mod zones;

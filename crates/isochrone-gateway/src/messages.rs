@@ -9,6 +9,7 @@
 //!                                              17 Lock     id, step, until, wait_ms (cluster version 3)
 //!                                              18 Labels   version of the catalog, labels (cluster version 3)
 //!                                              19 Statistics table id, timestamp (cluster version 3)
+//!                                              20 Zones    (cluster version 4)
 //!     answer    version, kind                  1 Frozen   2 Waiting   3 Lost   4 Done   17 Deadlock
 //!     step      number, held, u8 (0 no request, 1 queue, 2 take), then the request:
 //!               database, oid, mode u8, modes held u8, pid, since
@@ -90,6 +91,8 @@ pub enum Message {
         /// When they were last found to be true.
         taken: Timestamp,
     },
+    /// The settings of zones have changed, and are to be read again.
+    Zones,
     /// The transaction has changed nothing: let go.
     Release {
         /// Who froze.
@@ -227,6 +230,7 @@ impl Message {
                 put_u64(&mut out, (*table_id).into());
                 put_ts(&mut out, *taken);
             }
+            Message::Zones => out.push(20),
             Message::Vacate { database, force } => {
                 out.push(16);
                 put_u64(&mut out, (*database).into());
@@ -267,6 +271,7 @@ impl Message {
             17 => Message::Lock { id: r.txn()?, step: get_step(&mut r)?, until: r.ts()?, wait_ms: r.u64()? },
             18 => Message::Labels { version: r.u64()?, labels: get_labels(&mut r)? },
             19 => Message::Statistics { table_id: r.u32()?, taken: r.ts()? },
+            20 => Message::Zones,
             3 => Message::Release { id: r.txn()? },
             4 => {
                 let (oid, epoch) = (r.u32()?, r.u64()?);
@@ -345,6 +350,7 @@ mod tests {
                 labels: vec![(Place { database: 5, ty: 6, order: 7 }, "ä".into())],
             },
             Message::Release { id },
+            Message::Zones,
             Message::Statistics { table_id: 100, taken: Timestamp(99) },
             Message::Notified { at: Timestamp(99) },
             Message::Sequence { oid: 16_400, epoch: 3, base: i128::MIN },

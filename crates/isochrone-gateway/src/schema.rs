@@ -8,6 +8,7 @@ use crate::catalog_cache::CatalogCache;
 use crate::defaults::Defaults;
 use crate::new_labels::{NewLabels, Place};
 use crate::past;
+use crate::zones::Policies;
 
 pub(crate) struct Schema {
     /// The name of the first database.
@@ -20,6 +21,7 @@ pub(crate) struct Schema {
     pub past: past::Cache,
     pub new_labels: NewLabels,
     pub defaults: Defaults,
+    pub policies: Policies,
 }
 
 impl Schema {
@@ -28,7 +30,7 @@ impl Schema {
         registry: fn(isochrone_catalog::dialect::Dialect) -> &'static Registry,
         interpreter: &'static dyn Interpreter,
     ) -> Schema {
-        let (catalog, lease_changed, past, new_labels, defaults) = Default::default();
+        let (catalog, lease_changed, past, new_labels, defaults, policies) = Default::default();
         Schema {
             name: name.to_string(),
             registry,
@@ -38,6 +40,7 @@ impl Schema {
             past,
             new_labels,
             defaults,
+            policies,
         }
     }
 

@@ -26,6 +26,8 @@ pub trait Placement: Send + Sync {
     fn settings(&self) -> BoxFuture<'_, Result<Settings, Error>>;
     /// The settings as this node read them last, some seconds ago. `None`: it has not yet.
     fn known_policy(&self) -> Option<Arc<Policy>>;
+    /// The newest settings that this node has read, over its defaults. It is the same `Arc` until they change.
+    fn known_settings(&self) -> Option<Arc<Settings>>;
     /// The region of this node or of a peer. `None`: it has none, or has not been heard yet.
     fn region_of(&self, node: NodeId) -> Option<String>;
     /// Sets all of these values or none, as [`Settings::set`] does. Nodes act on them within seconds.

@@ -35,7 +35,7 @@ mod traffic;
 
 pub use allocator::{Merge, Plan, explain, plan};
 pub use halving::{Halving, Halvings};
-pub use locality::{Constraints, Locality};
+pub use locality::{Constraints, Locality, Residency};
 pub use memory::Memory;
 pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone};
 pub use regroup::{SplitReason, explain_traffic};

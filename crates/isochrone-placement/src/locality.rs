@@ -59,7 +59,7 @@ impl Locality {
 }
 
 /// Conditions that all have to hold: a domain is required (true) or forbidden.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(crate) struct Conditions(Vec<(bool, String)>);
 
 fn inside(text: &str, open: char, close: char) -> Result<&str, String> {
@@ -89,6 +89,50 @@ impl Conditions {
 
     pub(crate) fn admit(&self, locality: &Locality) -> bool {
         self.0.iter().all(|(required, tier)| locality.0.contains(tier) == *required)
+    }
+
+    /// Does every node that meets these meet the others too? A node has one value for each key.
+    fn imply(&self, others: &Conditions) -> bool {
+        let key = |tier: &str| tier.split_once('=').map(|(key, _)| key.to_owned());
+        let excludes =
+            |tier: &str| self.0.iter().any(|own| own.0 && own.1 != tier && key(&own.1) == key(tier));
+        others.0.iter().all(|other| self.0.contains(other) || (!other.0 && excludes(&other.1)))
+    }
+}
+
+/// The nodes on which some keys may be stored: those that meet one of these conditions. The default has none,
+/// and admits every node.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct Residency(Vec<Conditions>);
+
+impl Residency {
+    /// Does it rule any node out?
+    pub fn is_pinned(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// May a node of this locality store the keys?
+    pub fn admits(&self, locality: &Locality) -> bool {
+        !self.is_pinned() || self.0.iter().any(|conditions| conditions.admit(locality))
+    }
+
+    /// Does `other` admit every node that this admits? Then its rows may be copied to keys with this one.
+    pub fn is_within(&self, other: &Residency) -> bool {
+        let is_implied = |own: &Conditions| other.0.iter().any(|theirs| own.imply(theirs));
+        !other.is_pinned() || (self.is_pinned() && self.0.iter().all(is_implied))
+    }
+}
+
+impl fmt::Display for Residency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let condition =
+            |(required, tier): &(bool, String)| format!("{}{tier}", if *required { '+' } else { '-' });
+        let list = |all: &Conditions| format!("[{}]", Vec::from_iter(all.0.iter().map(condition)).join(","));
+        f.write_str(&if self.is_pinned() {
+            Vec::from_iter(self.0.iter().map(list)).join(" or ")
+        } else {
+            "[]".into()
+        })
     }
 }
 
@@ -123,6 +167,20 @@ impl Constraints {
             count.map_or(replicas.len(), usize::from).saturating_sub(admitted)
         };
         self.0.iter().map(missing).sum()
+    }
+
+    /// Where any of so many replicas may be. Counts restrict that only if they leave no replica free.
+    pub(crate) fn residency(&self, replicas: usize) -> Residency {
+        let named = self.0.iter().filter(|(_, count)| *count != Some(0));
+        let bound: usize = named.clone().map(|(_, count)| count.map_or(replicas, usize::from)).sum();
+        let mut any = Vec::from_iter(named.map(|(conditions, _)| conditions.clone()));
+        if bound < replicas || any.iter().any(|conditions| conditions.0.is_empty()) {
+            return Residency::default();
+        }
+        any.iter_mut().for_each(|conditions| conditions.0.sort());
+        any.sort();
+        any.dedup();
+        Residency(any)
     }
 
     /// The region that they require of all replicas.

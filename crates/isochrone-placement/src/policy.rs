@@ -10,7 +10,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Key, KeyRange, NodeId, RangeSet, keyspace};
 
-use crate::locality::{Conditions, Constraints, Locality};
+use crate::locality::{Conditions, Constraints, Locality, Residency};
 
 /// Names and defaults of the settings of a zone.
 pub const ZONE_SETTINGS: [(&str, &str); 8] = [
@@ -148,6 +148,14 @@ impl Settings {
     /// All values, by target and name.
     pub fn iter(&self) -> impl Iterator<Item = (Target, &str, &str)> {
         self.0.iter().map(|((target, name), value)| (*target, name.as_str(), value.as_str()))
+    }
+
+    /// The databases, tables, indexes and partitions that have settings.
+    pub fn zones(&self) -> Vec<Target> {
+        let mut all = Vec::from_iter(self.0.keys().map(|(target, _)| *target));
+        all.retain(|target| !matches!(target, Target::Cluster | Target::Node(_)));
+        all.dedup();
+        all
     }
 
     /// Takes those of `defaults` that are not set here.
@@ -309,6 +317,21 @@ impl Zone {
         self.all_replicas.saturating_sub(self.replicas)
     }
 
+    /// The nodes that may store its keys.
+    pub fn residency(&self) -> Residency {
+        self.constraints.residency(self.replicas + self.non_voters())
+    }
+
+    /// Do its constraints restrict all of its replicas?
+    pub fn is_pinned(&self) -> bool {
+        self.residency().is_pinned()
+    }
+
+    /// May copies of the rows of `other` be stored in this zone?
+    pub fn is_within(&self, other: &Zone) -> bool {
+        self.residency().is_within(&other.residency())
+    }
+
     /// Can its leaders be on more than one of these nodes? Otherwise a split spreads no load, and makes commits dearer.
     pub fn spreads_leaders(&self, nodes: &[Locality]) -> bool {
         let mut admitted = self.lease_preferences.iter().map(|c| nodes.iter().filter(|n| c.admit(n)).count());
@@ -375,6 +398,7 @@ pub struct Policy {
     pub kafka_default_partitions: u32,
     /// By first key; each ends at the next.
     zones: BTreeMap<Key, Arc<Zone>>,
+    has_pinned: bool,
 }
 
 impl Policy {
@@ -421,7 +445,13 @@ impl Policy {
         // Every node renews its lease there, and must not wait for all regions.
         default.global_reads = false;
         policy.zones.insert(Key::new(), Arc::new(default));
-        Policy { settings, ..policy }
+        let has_pinned = policy.zones.values().any(|zone| zone.is_pinned());
+        Policy { settings, has_pinned, ..policy }
+    }
+
+    /// Is any zone pinned?
+    pub fn has_pinned(&self) -> bool {
+        self.has_pinned
     }
 
     /// Other names are passed over.

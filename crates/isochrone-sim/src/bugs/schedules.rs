@@ -243,6 +243,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("new-labels-not-told", sessions::label_ahead_of_its_catalog),
     ("attach-leaves-the-gate-open", sessions::partition_ahead_of_its_catalog),
     ("published-ddl-not-read", sessions::catalog_read_after_ddl),
+    ("zones-not-told", crate::script::regions::zones::are_known_at_once),
     ("jobs-overtake", jobs::commits_behind_a_held_job),
     ("finished-job-wakes-nobody", jobs::commits_behind_a_held_job),
     ("snapshot-overtakes-a-job", jobs::snapshot_beside_a_held_job),

@@ -5,6 +5,7 @@
 
 pub mod costs;
 pub mod residency;
+pub mod zones;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Clusters over three regions.
 
-use isochrone_sim::script::regions::{costs, residency};
+use isochrone_sim::script::regions::{costs, residency, zones};
 
 #[test]
 fn plain_reads_and_writes_stay_in_their_region() {
@@ -24,4 +24,9 @@ fn a_marked_row_is_found_abroad_unless_it_is_pinned() {
     assert_eq!(residency::of_statements(1, &schema, &insert), Ok(()));
     let found = residency::of_statements(1, &schema[..1], &insert).unwrap_err();
     assert!(found.starts_with("SIM94"), "{found}");
+}
+
+#[test]
+fn every_gateway_knows_a_zone_when_its_statement_returns() {
+    assert_eq!(zones::are_known_at_once(1), Ok(()));
 }

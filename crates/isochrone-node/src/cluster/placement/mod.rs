@@ -32,7 +32,7 @@ use isochrone_base::sync::{read, write};
 use isochrone_base::{Key, ShardId, Term, Timestamp, keyspace, version};
 use isochrone_env::processor::Reading;
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
-use isochrone_placement::{Locality, Policy, Settings, Target, TargetReplicas};
+use isochrone_placement::{Locality, Policy, Settings, TargetReplicas};
 use isochrone_txn::retry::retry;
 
 use super::Cluster;
@@ -63,6 +63,8 @@ pub(crate) struct Placing {
     /// While the cluster has no other node, nobody else writes it: an idle node does not read it again.
     stored: tokio::sync::Mutex<Option<Stored>>,
     policy: RwLock<Option<Arc<Policy>>>,
+    /// The newest settings that were read or written here, over the defaults, and when they held.
+    settings: RwLock<Option<(Timestamp, Arc<Settings>)>>,
     /// When the keys that had no leader in the last status were first found so, by their start and their
     /// last known term. A leader in between has raised that.
     unavailable_since: Mutex<BTreeMap<(Key, Term), Timestamp>>,
@@ -83,6 +85,20 @@ impl Placing {
     /// The policy as it was read last, at most seconds ago while the meta range can be reached.
     pub(crate) fn known(&self) -> Option<Arc<Policy>> {
         read(&self.policy).clone()
+    }
+
+    fn known_settings(&self) -> Option<Arc<Settings>> {
+        read(&self.settings).as_ref().map(|(_, settings)| settings.clone())
+    }
+
+    /// Reads may end in another order than they began.
+    fn remember(&self, settings: &Settings, at: Timestamp) {
+        let settings = settings.clone().or(&self.defaults);
+        match &mut *write(&self.settings) {
+            Some((known_at, _)) if *known_at > at => {}
+            Some((known_at, known)) if **known == settings => *known_at = at,
+            known => *known = Some((at, Arc::new(settings))),
+        }
     }
 
     pub(super) fn has_locality(&self) -> bool {
@@ -148,7 +164,7 @@ impl Cluster {
                     Some(Vec::from_iter(new.targets.clone()).encode().into()),
                 )?;
             }
-            txn.commit().await?;
+            self.placing.remember(&new.settings, txn.commit().await?);
             Ok(new)
         });
         let stored = edited.await?;
@@ -170,12 +186,7 @@ impl Cluster {
     }
 
     async fn policy_of(&self, settings: Settings) -> Result<Arc<Policy>, Error> {
-        let mut targets: Vec<Target> = settings
-            .iter()
-            .map(|s| s.0)
-            .filter(|t| !matches!(t, Target::Cluster | Target::Node(_)))
-            .collect();
-        targets.dedup();
+        let targets = settings.zones();
         let spans = match self.liveness.gateway() {
             _ if targets.is_empty() => BTreeMap::new(),
             Some(gateway) => gateway.spans(targets).await.map_err(Error::Unavailable)?,

@@ -232,6 +232,10 @@ impl Placement for Cluster {
         self.placing.known()
     }
 
+    fn known_settings(&self) -> Option<std::sync::Arc<Settings>> {
+        self.placing.known_settings()
+    }
+
     fn region_of(&self, node: NodeId) -> Option<String> {
         self.mesh.region_of(node)
     }

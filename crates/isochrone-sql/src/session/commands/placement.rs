@@ -10,6 +10,7 @@ use isochrone_base::{Key, KeyRange, NodeId, ShardId, keyspace, version};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::dialect::{self, Dialect};
 use isochrone_catalog::{CatalogSnapshot, Found, Names, Object};
+use isochrone_gateway::database::Database;
 use isochrone_gateway::defaults::cluster;
 use isochrone_kv::KvStore;
 use isochrone_kv::placement::Placement;
@@ -231,7 +232,7 @@ pub(crate) async fn run(
         }
         Survive(database, domain) => {
             let target = targets(&session.names(), &Zone::Database(database.clone()))?[0].0;
-            survive(placement(&*store)?, target, domain).await.map(|()| "ALTER DATABASE")?
+            survive(&session.ctx.db, target, domain).await.map(|()| "ALTER DATABASE")?
         }
         Unsplit(name, rows) => {
             let ranges = match &split_keys(session, name, tree, rows, text).await?[..] {
@@ -266,7 +267,7 @@ async fn configure_zone(
     values: &[(String, Option<String>)],
 ) -> Result<&'static str, Error> {
     let target = targets(names, zone)?[0].0;
-    configure(placement(&**names.db.store())?, target, values).await?;
+    configure(&Database::shared(names), target, values).await?;
     Ok(if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" })
 }
 
@@ -326,8 +327,8 @@ async fn transfer_leader(ctx: &SessionContext, shard: ShardId, to: NodeId) -> Re
     }
 }
 
-async fn survive(placement: &dyn Placement, target: Target, domain: &str) -> Result<(), Error> {
-    let nodes = placement.survey().await.map_err(kv_error)?.nodes;
+async fn survive(db: &Arc<Database>, target: Target, domain: &str) -> Result<(), Error> {
+    let nodes = placement(&**db.store())?.survey().await.map_err(kv_error)?.nodes;
     let found = BTreeSet::from_iter(
         nodes.values().filter(|n| n.intent.is_none()).filter_map(|n| n.locality.domain(domain)),
     )
@@ -341,14 +342,15 @@ async fn survive(placement: &dyn Placement, target: Target, domain: &str) -> Res
     let replicas = if domain == "region" { "5" } else { "3" };
     let values = [("num_replicas", replicas), ("constraints", "[]")]
         .map(|(name, value)| (name.to_string(), Some(value.to_string())));
-    configure(placement, target, &values).await
+    configure(db, target, &values).await
 }
 
 async fn configure(
-    placement: &dyn Placement,
+    db: &Arc<Database>,
     target: Target,
     values: &[(String, Option<String>)],
 ) -> Result<(), Error> {
+    let placement = placement(&**db.store())?;
     let mut checked = Settings::default();
     // The number of replicas is checked against that of the voters.
     if values.iter().any(|(name, _)| name == "num_replicas" || name == "num_voters") {
@@ -363,7 +365,7 @@ async fn configure(
                 .with_hint("isochrone.nodes shows their localities."));
         }
     }
-    placement.configure(target, values).await.map_err(kv_error)
+    db.configure_zone(target, values).await
 }
 
 fn partitions(table: &TableDescriptor) -> Vec<Vec<Datum>> {
