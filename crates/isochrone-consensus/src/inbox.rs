@@ -340,14 +340,14 @@ impl Handle {
         self.ask(shard, |reply| Event::Transfer(shard, to, reply))
     }
 
-    /// Goes on, by one step, from the voters of a group to these; to be called again until it says [`Step::Done`]. This node
+    /// Goes on, by one step, from the members of a group to these; to be called again until it says [`Step::Done`]. This node
     /// leads the group. An error: it does not, or that change is not possible.
     pub fn change_members(
         &self,
         shard: ShardId,
-        voters: Vec<NodeId>,
+        target: impl Into<isochrone_base::Members>,
     ) -> oneshot::Receiver<Result<Step, String>> {
-        self.ask(shard, |reply| Event::ChangeMembers(shard, voters, reply))
+        self.ask(shard, |reply| Event::ChangeMembers(shard, target.into(), reply))
     }
 
     /// This node is no part of the shard's group any more: its leaseholder said so, asked in this life, and had applied `upto`.

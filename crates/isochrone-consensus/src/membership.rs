@@ -4,6 +4,9 @@
 //!     4 has caught up  ── join ───────────▶  {1 2 4} and {1 2 3}: both majorities decide
 //!     L4               ── leave ──────────▶  {1 2 4}
 //!
+//! Learners that are wanted as such stay. They are added when the voters are in place, so a voter that is to lose
+//! only its vote leaves the group first.
+//!
 //! Each arrow is one entry of the log; it takes effect when it is applied. [`next`] is a function of what is and of what is
 //! wanted, so that another leader, or one with another target, goes on from wherever a change was left.
 //!
@@ -76,10 +79,10 @@ fn changes(list: Vec<ConfChangeSingle>, transition: ConfChangeTransition) -> Con
     cc
 }
 
-/// The next step from `now` to `wanted`, on the leader `me`. `lease_is_joint`: L4. `learner`: what is known of one.
+/// The next step from `now` to `target`, on the leader `me`. `lease_is_joint`: L4. `learner`: what is known of one.
 pub(crate) fn next(
     now: &Members,
-    wanted: &BTreeSet<NodeId>,
+    target: &Members,
     me: NodeId,
     lease_is_joint: bool,
     learner: impl Fn(NodeId) -> Option<Learner>,
@@ -95,7 +98,19 @@ pub(crate) fn next(
         };
     }
     let voters: BTreeSet<NodeId> = now.voters.iter().copied().collect();
-    if let Some(stray) = now.learners.iter().find(|l| !wanted.contains(l)) {
+    let wanted = &BTreeSet::from_iter(target.voters.iter().copied());
+    let missing = target.learners.iter().find(|l| !now.contains(**l) && !wanted.contains(l));
+    if let Some(new) = missing.filter(|_| voters == *wanted) {
+        return Next::Propose(
+            changes(vec![change(AddLearnerNode, *new)], ConfChangeTransition::Auto),
+            "adding a learner",
+        );
+    }
+    if let Some(stray) = now.learners.iter().find(|l| !target.contains(**l)) {
+        // It serves its region's reads until its successor can.
+        if let Some(new) = target.learners.iter().find(|l| learner(**l).is_some_and(|l| l.is_being_filled)) {
+            return Next::Wait(format!("node {new} is being filled"));
+        }
         return Next::Propose(
             changes(vec![change(RemoveNode, *stray)], ConfChangeTransition::Auto),
             "removing a learner",
@@ -279,14 +294,14 @@ mod tests {
         list.iter().map(|n| NodeId(*n)).collect()
     }
 
-    fn set(list: &[u32]) -> BTreeSet<NodeId> {
-        nodes(list).into_iter().collect()
+    fn set(list: &[u32]) -> Members {
+        nodes(list).into()
     }
 
     const READY: Learner = Learner { behind: 3, is_there: true, is_being_filled: false };
 
     /// Goes on until there is nothing to do. Returns the groups on the way.
-    fn walk(from: &Members, wanted: &BTreeSet<NodeId>, me: u32) -> (Vec<Members>, Next) {
+    fn walk(from: &Members, wanted: &Members, me: u32) -> (Vec<Members>, Next) {
         let mut way = vec![from.clone()];
         loop {
             match next(&way[way.len() - 1], wanted, NodeId(me), true, |_| Some(READY)) {
@@ -314,6 +329,27 @@ mod tests {
                 members(&[1, 2, 4], &[], &[]),
             ]
         );
+    }
+
+    #[test]
+    fn learners_stay_move_and_change_places_with_voters() {
+        let with = |voters: &[u32], learners: &[u32]| Members { learners: nodes(learners), ..set(voters) };
+        let from = with(&[1, 2, 3], &[4]);
+        for to in [
+            from.clone(),
+            with(&[1, 2, 5], &[4]),
+            with(&[1, 2, 4], &[3]),
+            with(&[1], &[2, 3]),
+            set(&[1, 2, 3]),
+        ] {
+            let (way, end) = walk(&from, &to, 1);
+            assert!(matches!(end, Next::Done) && way.last() == Some(&to), "{way:?}");
+        }
+        let to = with(&[1, 2, 3], &[5]);
+        let both = with(&[1, 2, 3], &[4, 5]);
+        assert_eq!(walk(&from, &to, 1).0, [from, both.clone(), to.clone()]);
+        let filling = |_| Some(Learner { is_being_filled: true, ..READY });
+        assert!(matches!(next(&both, &to, NodeId(1), true, filling), Next::Wait(_)));
     }
 
     #[test]

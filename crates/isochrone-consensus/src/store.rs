@@ -142,7 +142,7 @@ pub enum Event {
     /// See [`crate::Handle::transfer`].
     Transfer(ShardId, NodeId, oneshot::Sender<Result<(), String>>),
     /// See [`crate::Handle::change_members`].
-    ChangeMembers(ShardId, Vec<NodeId>, oneshot::Sender<Result<Step, String>>),
+    ChangeMembers(ShardId, isochrone_base::Members, oneshot::Sender<Result<Step, String>>),
     /// See [`crate::Handle::remove`].
     Remove(ShardId, LogEnd, oneshot::Sender<Result<(), String>>),
     /// What [`crate::StateMachine::remove`] said.

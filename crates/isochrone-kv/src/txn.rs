@@ -134,6 +134,8 @@ pub trait KvTxn: Send {
     fn announce<'a>(&'a mut self, batch: BatchRead<'a>) -> BoxFuture<'a, ()>;
     /// Does a read of this key go to another node?
     fn is_remote(&self, key: &[u8]) -> bool;
+    /// Is this key read and validated in every region, though it is locked only at its leader? A hint.
+    fn is_global(&self, key: &[u8]) -> bool;
     /// The deletions that were committed in a small range after a timestamp, each with its own. Those of
     /// absent keys count. Not validated, and empty before [`isochrone_base::version::CONCURRENCY`].
     fn deletions<'a>(

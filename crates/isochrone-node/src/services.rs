@@ -366,7 +366,7 @@ impl NodeServices for Services {
     }
 
     fn readable_here(&self, ranges: &[KeyRange]) -> Option<Timestamp> {
-        self.local.readable_here(ranges)
+        self.local.readable_here(ranges).or_else(|| self.cluster.router.readable_nearby(ranges))
     }
 
     fn locks<'a>(&'a self) -> BoxFuture<'a, Result<Vec<LockRow>, Error>> {

@@ -49,20 +49,27 @@ pub(crate) async fn placement(s: &Source<'_>) -> Rows {
     let Some(placement) = s.context.store.placement() else { return Ok(Vec::new()) };
     let status = placement.status().await;
     let survey = &status.survey;
-    let wanted = |start: &[u8]| Int4(survey.policy.zone(start).replicas as i32);
+    let wanted = |start: &[u8]| {
+        let zone = survey.policy.zone(start);
+        Int4((zone.replicas + zone.non_voters()) as i32)
+    };
+    let non_voters = |at: &Descriptor| Datum::text(list(&at.members.learners));
     let voters = |at: &Descriptor| Datum::text(list(&at.members.voters));
     let mut rows = Vec::new();
     for (shard, state) in survey.shards.iter().zip(explain(survey)) {
         let start = shard.at.ranges.start();
         let tail = [voters(&shard.at), wanted(start), Bool(!shard.boundaries.is_empty()), Datum::text(state)];
-        rows.push((start, Vec::from_iter(head(s, shard).into_iter().chain(tail))));
+        rows.push((
+            start,
+            Vec::from_iter(head(s, shard).into_iter().chain(tail).chain([non_voters(&shard.at)])),
+        ));
     }
     for keys in &status.unavailable {
         let (start, known) = (&keys.range.start[..], keys.last_known.as_ref());
         let mut row = vec![known.map_or(Null, |at| count(at.shard.0))];
         row.extend(table_and_key(s, start));
         row.extend([Null, Null, Null, known.map_or(Null, voters), wanted(start), Null]);
-        row.push(Datum::text(status.explain(keys)));
+        row.extend([Datum::text(status.explain(keys)), known.map_or(Null, non_voters)]);
         rows.push((start, row));
     }
     rows.sort_by_key(|(start, _)| *start);

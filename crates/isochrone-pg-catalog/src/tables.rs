@@ -211,7 +211,7 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
     ),
     (
         "placement",
-        "shard int8, table text, start_key text, leader int4, bytes int8, requests_per_second int8, voters text, num_replicas int4, sticky bool, state text",
+        "shard int8, table text, start_key text, leader int4, bytes int8, requests_per_second int8, voters text, num_replicas int4, sticky bool, state text, non_voters text",
         later!(crate::placement::placement),
     ),
     (

@@ -2,10 +2,12 @@
 //!
 //! Moves under way count as done. While some shard has no leader, the counts are not known, and only repairs are planned.
 
+mod non_voters;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use isochrone_base::{NodeId, RangeSet, ShardId, bank, keyspace};
+use isochrone_base::{Members, NodeId, RangeSet, ShardId, bank, keyspace};
 
 use crate::regroup::{Regrouping, SplitReason, Step};
 use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Zone};
@@ -97,6 +99,9 @@ pub fn plan(survey: &Survey) -> Plan {
         regrouping.steps().into_iter().for_each(|step| allocator.regroup(step));
         allocator.merge_cold(&regrouping);
         while !survey.is_regrouping && allocator.balance_counts() {}
+        if !survey.is_regrouping {
+            allocator.balance_non_voters();
+        }
         // An exchange is two moves: while only one is done, the counts are off.
         if !survey.is_regrouping && survey.targets.is_empty() && allocator.plan.moves.is_empty() {
             while allocator.balance_weights() {}
@@ -115,7 +120,11 @@ pub fn explain(survey: &Survey) -> Vec<String> {
     let explain = |shard: &Shard| {
         let (voters, zone) = (&shard.at.members.voters, allocator.zone(shard));
         if let Some(target) = survey.targets.get(&shard.at.shard) {
-            return format!("moving to {{{}}}: {}", list(&target.voters), target.reason.words());
+            let others = match &target.non_voters[..] {
+                [] => String::new(),
+                nodes => format!(", and {{{}}} without a vote", list(nodes)),
+            };
+            return format!("moving to {{{}}}{others}: {}", list(&target.voters), target.reason.words());
         }
         if let Some((to, reason)) = allocator.repair_of(shard) {
             return format!("waiting to move to {{{}}}: {}", list(&to), reason.words());
@@ -128,7 +137,7 @@ pub fn explain(survey: &Survey) -> Vec<String> {
             (Some(reason), _) => format!("no node to move to: {}", reason.words()),
             (None, Some(node)) => format!("waiting for node {node}, which does not answer"),
             (None, None) if shard.merging => "merging".into(),
-            (None, None) => "in place".into(),
+            (None, None) => allocator.explain_non_voters(shard).unwrap_or_else(|| "in place".into()),
         }
     };
     survey.shards.iter().map(explain).collect()
@@ -137,7 +146,7 @@ pub fn explain(survey: &Survey) -> Vec<String> {
 impl<'a> Allocator<'a> {
     fn new(survey: &'a Survey) -> Allocator<'a> {
         let nodes = survey.nodes.keys().map(|n| (*n, Holdings::default())).collect();
-        let is_busy = survey.shards.iter().map(|s| s.merging || !s.at.members.is_settled()).collect();
+        let is_busy = survey.shards.iter().map(|s| s.merging || survey.nearest_end(s).is_some()).collect();
         let mut allocator = Allocator {
             survey,
             nodes,
@@ -148,7 +157,7 @@ impl<'a> Allocator<'a> {
         for (at, shard) in survey.shards.iter().enumerate() {
             shard.at.members.voters.iter().for_each(|node| allocator.give(at, *node));
             if let Some(target) = survey.targets.get(&shard.at.shard) {
-                allocator.count_move(at, &target.voters);
+                allocator.count_move(at, &target.members());
             }
         }
         allocator
@@ -163,8 +172,12 @@ impl<'a> Allocator<'a> {
         self.holdings(node).weight += self.survey.shards[at].weight();
     }
 
-    fn count_move(&mut self, at: usize, to: &[NodeId]) {
+    fn count_move(&mut self, at: usize, to: &Members) {
         let shard = &self.survey.shards[at];
+        for node in to.learners.iter().filter(|n| !shard.at.members.contains(**n)) {
+            self.holdings(*node).arriving += 1;
+        }
+        let to = &to.voters;
         for node in shard.at.members.voters.iter().filter(|n| !to.contains(n)) {
             self.holdings(*node).shards.retain(|s| *s != at);
             self.holdings(*node).weight -= shard.weight();
@@ -180,14 +193,21 @@ impl<'a> Allocator<'a> {
         self.nodes[&node].arriving < self.survey.policy.moves_per_node
     }
 
-    /// Plans a move, if those that get a replica have room for one more. Returns whether it did.
+    /// Plans a move of the voters. Returns whether it did.
     fn plan_move(&mut self, at: usize, voters: Vec<NodeId>, reason: Reason) -> bool {
+        let learners = self.survey.non_voters_beside(&self.survey.shards[at], &voters);
+        self.plan_members(at, Members { learners, ..voters.into() }, reason)
+    }
+
+    /// Plans a move, if those that get a replica have room for one more. Returns whether it did.
+    fn plan_members(&mut self, at: usize, to: Members, reason: Reason) -> bool {
         let (shard, Survey { policy, targets, nodes, now, .. }) = (&self.survey.shards[at].at, self.survey);
         let fits = targets.len() + self.plan.moves.len() < policy.moves_per_node * nodes.len()
-            && voters.iter().all(|n| shard.members.contains(*n) || self.has_room(*n));
+            && to.all().iter().all(|n| shard.members.contains(*n) || self.has_room(*n));
         if fits {
-            self.count_move(at, &voters);
-            self.plan.moves.insert(shard.shard, TargetReplicas { voters, reason, since: *now });
+            self.count_move(at, &to);
+            let Members { voters, learners: non_voters, .. } = to;
+            self.plan.moves.insert(shard.shard, TargetReplicas { voters, non_voters, reason, since: *now });
         }
         fits
     }
@@ -206,7 +226,7 @@ impl<'a> Allocator<'a> {
             .iter()
             .filter(|n| n.health == Health::Dead || (n.health == Health::Suspect && n.intent.is_some()));
         let leaving = nodes.iter().filter(|n| n.intent.is_some() || n.health == Health::Full);
-        let missing = zone.constraints.missing(nodes.iter().map(|n| &n.locality));
+        let missing = zone.missing_among_voters(nodes.iter().map(|n| &n.locality));
         let pairs = nodes
             .iter()
             .enumerate()
@@ -301,13 +321,15 @@ impl<'a> Allocator<'a> {
                 all &= self.plan_move(at, voters, reason);
             }
         }
+        self.repair_non_voters();
         all
     }
 
     /// Is nothing planned for it, and are all its replicas there?
     fn is_free(&self, at: usize) -> bool {
-        let mut voters = self.survey.shards[at].at.members.voters.iter();
-        !self.is_busy[at] && !self.stays[at] && voters.all(|n| self.survey.nodes[n].health == Health::Live)
+        let members = &self.survey.shards[at].at.members;
+        let mut nodes = members.voters.iter().chain(&members.learners);
+        !self.is_busy[at] && !self.stays[at] && nodes.all(|n| self.survey.nodes[n].health == Health::Live)
     }
 
     /// May it be split or merged now?
@@ -340,16 +362,16 @@ impl<'a> Allocator<'a> {
                 self.stays[at] = true;
             }
             Step::Merge(all) => {
-                let (home, mut there) = (self.survey.destination(&shards[all[0]]), Vec::new());
+                let (home, mut there) = (self.survey.final_members(&shards[all[0]]), Vec::new());
                 // A shard that is about to move is no place to gather others.
-                let is_open = home.iter().all(|node| self.survey.nodes[node].is_available())
+                let is_open = home.all().iter().all(|node| self.survey.nodes[node].is_available())
                     && !self.plan.moves.contains_key(&shards[all[0]].at.shard);
                 for &at in &all {
-                    let voters = &shards[at].at.members.voters;
-                    if voters == home {
+                    let members = &shards[at].at.members;
+                    if *members == home {
                         there.extend(self.is_ready(at).then_some(at));
-                    } else if is_open && self.is_free(at) && voters.len() == home.len() {
-                        self.plan_move(at, home.to_vec(), Reason::Regroup);
+                    } else if is_open && self.is_free(at) && members.voters.len() == home.voters.len() {
+                        self.plan_members(at, home.clone(), Reason::Regroup);
                     }
                     self.stays[at] = true;
                 }
@@ -378,12 +400,12 @@ impl<'a> Allocator<'a> {
             {
                 continue;
             }
-            let voters = &left.at.members.voters;
+            let members = &left.at.members;
             let is_ready = self.is_ready(at) && self.is_ready(next);
-            if is_ready && *voters == right.at.members.voters {
+            if is_ready && *members == right.at.members {
                 self.plan_merge([at, next], left.is_grouped || right.is_grouped);
-            } else if is_ready && voters.len() == right.at.members.voters.len() {
-                self.plan_move(next, voters.clone(), Reason::Merge);
+            } else if is_ready && members.voters.len() == right.at.members.voters.len() {
+                self.plan_members(next, members.clone(), Reason::Merge);
             }
             // Balancing would part them again, also while one that has just moved is measured.
             (self.is_busy[at], self.is_busy[next]) = (true, true);
@@ -404,7 +426,8 @@ impl<'a> Allocator<'a> {
         let (now, zone) = (&shard.at.members.voters, self.zone(shard));
         // A second node would only be a second one that must not fail.
         let waits_for_third = now.len() == 1 && zone.replicas > 1;
-        if now.contains(&to) || waits_for_third || !self.is_free(at) || self.is_impaired(to, now) {
+        if shard.at.members.contains(to) || waits_for_third || !self.is_free(at) || self.is_impaired(to, now)
+        {
             return None;
         }
         let admits = |n: NodeId| {

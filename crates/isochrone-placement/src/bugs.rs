@@ -4,6 +4,7 @@ isochrone_base::bugs! {
     "noise-moves-replicas" [PL3] "replicas are exchanged for a difference within the error of their weights";
     "brief-loads-move-replicas" [PL3] "a load counts for balance before it has lasted";
     "new-controller-balances-at-once" [PL3] "a new controller takes the first weights that it sees for lasting ones";
+    "non-voter-ignores-constraints" [PL20] "a replica without a vote goes to a node that its zone rules out";
     "repair-copies-a-whole-group" [PL8] "a large grouped shard is repaired in one snapshot";
     "repair-parts-tenants" [PL8] "a shard is halved for a repair without a look at the samples";
     "repair-waits-for-its-split" [PL9] "a shard whose split is refused is never repaired";

@@ -116,8 +116,9 @@ impl Halvings {
 }
 
 fn is_copied_for_repair(shard: &Shard, moves: &BTreeMap<ShardId, TargetReplicas>) -> bool {
-    moves.get(&shard.at.shard).is_some_and(|TargetReplicas { voters, reason, .. }| {
-        *reason <= Reason::Domains && voters.iter().any(|node| !shard.at.members.contains(*node))
+    moves.get(&shard.at.shard).is_some_and(|target| {
+        target.reason <= Reason::Domains
+            && target.members().all().iter().any(|node| !shard.at.members.contains(*node))
     })
 }
 

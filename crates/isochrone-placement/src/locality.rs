@@ -183,6 +183,11 @@ impl Constraints {
         Residency(any)
     }
 
+    /// Do they ask for numbers of replicas, and not for all of them?
+    pub(crate) fn has_counts(&self) -> bool {
+        self.0.iter().any(|(_, count)| count.is_some())
+    }
+
     /// The region that they require of all replicas.
     pub(crate) fn region(&self) -> Option<&str> {
         self.0.iter().filter(|(_, count)| count.is_none()).find_map(|(conditions, _)| conditions.region())

@@ -480,6 +480,14 @@ impl Policy {
         before.next_back().expect("a zone starts at the empty key").1
     }
 
+    /// The keys of the zones with global reads.
+    pub fn global_ranges(&self) -> impl Iterator<Item = KeyRange> {
+        let ends = self.zones.keys().skip(1).map(Some).chain([None]);
+        let global = self.zones.iter().zip(ends).filter(|((_, zone), _)| zone.global_reads);
+        global
+            .map(|((start, _), end)| KeyRange { start: start.clone(), end: end.cloned().unwrap_or_default() })
+    }
+
     /// The keys inside a range at which another zone begins.
     pub fn boundaries<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
         let behind = self.zones.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));

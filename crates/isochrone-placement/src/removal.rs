@@ -56,7 +56,7 @@ impl Loss {
         candidates: &[NodeId],
         fault: impl Fn(NodeId) -> Option<Fault>,
     ) -> Option<Loss> {
-        if !members.voting().contains(&node) {
+        if !members.contains(node) {
             return None;
         }
         for set in [&members.voters, &members.outgoing] {

@@ -273,15 +273,24 @@ impl Reason {
     }
 }
 
-/// The voters that a shard is on its way to.
+/// The replicas that a shard is on its way to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TargetReplicas {
     /// In ascending order.
     pub voters: Vec<NodeId>,
+    /// The learners that it keeps, in ascending order.
+    pub non_voters: Vec<NodeId>,
     /// Why.
     pub reason: Reason,
     /// When it was made.
     pub since: Timestamp,
+}
+
+impl TargetReplicas {
+    /// The shard's members in the end.
+    pub fn members(&self) -> Members {
+        Members { learners: self.non_voters.clone(), ..self.voters.clone().into() }
+    }
 }
 
 /// The cluster, as one node has just seen it.
@@ -330,7 +339,7 @@ impl Survey {
     /// The shards that have a replica on a node, or are about to.
     pub fn held_by(&self, node: NodeId) -> impl Iterator<Item = &Shard> {
         let targeted =
-            move |s: &Shard| self.targets.get(&s.at.shard).is_some_and(|w| w.voters.contains(&node));
+            move |s: &Shard| self.targets.get(&s.at.shard).is_some_and(|w| w.members().contains(node));
         self.shards.iter().filter(move |s| s.at.members.contains(node) || targeted(s))
     }
 

@@ -11,6 +11,7 @@ use isochrone_env::SplitMix64;
 use crate::*;
 
 mod noise;
+mod non_voters;
 mod regroup;
 
 fn set_sticky(shard: &mut Shard, is_sticky: bool) {
@@ -96,7 +97,7 @@ impl Cluster {
                     *arriving.entry(*new).or_default() += 1;
                 }
                 at.leader = at.leader.filter(|n| voters.contains(n)).or(Some(voters[0]));
-                at.members = voters.clone().into();
+                at.members = plan.moves[&at.shard].members();
             }
             at.leader = plan.transfers.iter().find(|t| t.0 == at.shard).map(|t| t.2).or(at.leader);
             self.unmeasured.extend((at.leader != leader).then_some(at.shard));

@@ -28,8 +28,6 @@ pub struct Activity {
     pub(crate) quiet: Arc<Quiet>,
     pub(crate) reclaims: Reclaims,
     pub(crate) revocations: Revocations,
-    /// How many revocations this node has answered (GR6).
-    pub(crate) leases_returned: AtomicU64,
     /// The highest timestamp that it has read at under any read lease.
     pub(crate) highest_leased_read: AtomicU64,
     pub(crate) signals: Signals,

@@ -464,6 +464,11 @@ pub trait ShardClient: Send + Sync {
         false
     }
 
+    /// Does the key lie in a zone with global reads, as far as is known? It is a hint.
+    fn is_global(&self, _key: &[u8]) -> bool {
+        false
+    }
+
     /// The ranges of shards that a key range runs through, in key order.
     fn route(&self, range: &KeyRange) -> Vec<KeyRange>;
 

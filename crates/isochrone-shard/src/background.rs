@@ -28,6 +28,7 @@ impl LocalShards {
     /// * recovers transactions with prepares older than `recover_after`, and anchors below the floor that wait for
     ///   acknowledgements (R18, R21);
     /// * renews the read limit of shards that are being read, here or under leases, when half of it is used (R1);
+    /// * raises the lease limit of shards whose replicas ask for global leases (GR8);
     /// * closes timestamps of shards that were written to, or are read at replicas (see `follower`), and marks others as quiet;
     /// * raises floors in steps, where that drops something (R20);
     /// * forgets the locks of shards whose leadership was lost;
@@ -127,9 +128,10 @@ impl Shard {
         if let Some(to) = floor.filter(|to| self.is_worth_an_entry(g, *to)) {
             proposals.push(self.propose_plain(g, Command::RaiseFloor { to }, Timestamp::MIN));
         }
+        proposals.extend(self.raise_lease_limit(g));
         let ahead = us(self.config.lease_ahead);
         let have = g.repl.read_limit.max(g.limit_proposed);
-        if (g.read_lately || g.read_leases.are_out()) && have < now.plus_micros(ahead / 2) {
+        if (g.read_lately || g.read_leases.need_the_read_limit()) && have < now.plus_micros(ahead / 2) {
             let lease = Command::Lease { holder: self.node };
             proposals.push(self.propose_plain(g, lease, now.plus_micros(ahead)));
         }

@@ -61,6 +61,12 @@ isochrone_base::bugs! {
     "transfer-ignores-read-leases" [GR7 CH6] "a leadership moves while read leases are out";
     "split-ignores-read-leases" [GR7] "a shard splits while read leases are out";
     "freeze-ignores-read-leases" [GR7] "a shard is merged while read leases are out";
+    "global-lease-above-the-limit" [GR8] "a global lease covers timestamps that no later leader knows of";
+    "global-lease-ignores-the-window" [GR8] "a global lease serves a reader whose window ends above it";
+    "successor-ignores-global-leases" [GR9 CH6] "a new leader writes while global leases may be out";
+    "fix-ignores-global-leases" [GR9] "a new leader gives a staged piece a timestamp below the lease limit";
+    "split-forgets-global-reads" [GR10] "the right half of a split writes below reads under global leases";
+    "leased-validation-not-remembered" [GR11] "a holder does not report its validations to the next writer";
     "lease-during-a-split" [GR7] "a read lease is given while a split or a freeze is in flight";
     "uncertainty-ignores-prepares" [CH5 CH6] "the uncertainty window is looked at for versions only";
     "prepares-forgotten-at-start" [T5 T8 SIM1 SIM2 SIM7]

@@ -556,6 +556,9 @@ impl LocalShards {
 
     fn try_get(&self, who: ReadAs, key: &[u8]) -> Result<Step<Option<Seen>>, Error> {
         let shard = self.shard_of(key)?;
+        if let Some(Ok(row)) = shard.reads_globally().then(|| shard.get_as_replica(who, key)) {
+            return Ok(Step::Done(row));
+        }
         match shard.get(who, key) {
             // R6: it may be old enough for any replica.
             Err(e @ Error::NotLeader { .. }) => {
@@ -574,11 +577,12 @@ impl LocalShards {
         bytes_max: usize,
     ) -> Result<Step<Page>, Error> {
         let shard = self.scan_route(range, reverse)?;
+        let as_replica = || shard.scan_as_replica(who, range, reverse, rows_max, bytes_max).map(Step::Done);
+        if let Some(Ok(page)) = shard.reads_globally().then(as_replica) {
+            return Ok(page);
+        }
         match shard.scan(who, range, reverse, rows_max, bytes_max) {
-            Err(e @ Error::NotLeader { .. }) => {
-                let page = shard.scan_as_replica(who, range, reverse, rows_max, bytes_max);
-                self.heard(page.map(Step::Done).map_err(|_| e))
-            }
+            Err(e @ Error::NotLeader { .. }) => self.heard(as_replica().map_err(|_| e)),
             answer => self.heard(answer),
         }
     }
@@ -640,7 +644,7 @@ impl ShardClient for LocalShards {
 
     fn look_up<'a>(&'a self, who: ReadAs, lookups: &'a Lookups) -> BoxFuture<'a, Result<Answers, Error>> {
         let route = || self.shard_of(lookups.key());
-        let attempt = move || self.heard(route()?.look_up(who, lookups));
+        let attempt = move || self.heard(route()?.look_up_in_any_role(who, lookups));
         Box::pin(self.read(attempt(), route, attempt))
     }
 
@@ -707,6 +711,9 @@ impl ShardClient for LocalShards {
         spans: Vec<ReadSpan>,
         ts: Timestamp,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        if let Some(answer) = self.validate_here(txn, &spans, ts) {
+            return ready(answer);
+        }
         Box::pin(async move {
             let mut todo: Vec<ReadSpan> = spans.into_iter().filter(|s| !s.range.is_empty()).collect();
             while let Some(first) = todo.first() {

@@ -223,6 +223,8 @@ pub struct Shard {
     pub(crate) serving_term: AtomicU64,
     /// Reads and validations are allowed while the monotonic clock is below; 0: not led. Written under the mutex.
     pub(crate) lease_until: AtomicU64,
+    /// When its last global lease ends at the latest, by the monotonic clock; 0: it has had none.
+    pub(crate) global_until_ns: AtomicU64,
     pub(crate) gc_threshold: AtomicU64,
     /// Held from the first entry of a batch to its `after_write`, and by garbage collection.
     pub(crate) applying: Mutex<()>,
@@ -457,6 +459,7 @@ impl Shard {
             inner: Mutex::new(inner),
             serving_term: AtomicU64::new(0),
             lease_until: AtomicU64::new(0),
+            global_until_ns: AtomicU64::new(0),
             applying: Mutex::new(()),
             active: AtomicBool::new(false),
         }
@@ -577,6 +580,7 @@ impl Shard {
         if g.is_ready && free && self.clock.is_set() {
             let low = if bank::has("no-low-water-mark") { Timestamp::MIN } else { g.repl.read_limit };
             g.cache = TsCache::new(low);
+            self.inherit_leases(g);
             g.overtaken = Overtaken::since(self.clock.last());
             self.begin_grace_of_term(g);
             self.start_serving(g);
@@ -716,15 +720,17 @@ impl Shard {
         let closed = self.closed_to_carry(g, 100_000);
         let ends_mark = g.repl.quiet.is_some() && !bank::has("quiet-ends-without-limit");
         let told = if ends_mark { g.closed_proposed } else { Timestamp::MIN }; // QS3
-        let read_limit = self.limit_to_carry(g, limit_needed.max(told));
+        let moves_keys =
+            matches!(command, Command::Split { .. } | Command::Admin(Admin::Merge(MergeStep::Freeze, _)));
+        let leased = if moves_keys { self.leased_reads(g) } else { Timestamp::MIN };
+        let read_limit = self.limit_to_carry(g, limit_needed.max(told).max(leased));
         g.closed_proposed = g.closed_proposed.max(closed);
         g.closed_logged = g.closed_logged.max(closed);
         g.limit_proposed = g.limit_proposed.max(read_limit);
         let (tx, outcome) = oneshot::channel();
         let Queue { items: piggybacked, waiters, resolving } = g.queue.take_for(&command);
         let flight = g.inflight.get_mut(&seq).expect("registered before it is proposed");
-        flight.moves_keys =
-            matches!(command, Command::Split { .. } | Command::Admin(Admin::Merge(MergeStep::Freeze, _)));
+        flight.moves_keys = moves_keys;
         if matches!(command, Command::Split { .. }) && !bank::has("lease-outlasts-a-split") {
             flight.lease_max_ns = Some(g.group_lease_ns);
         }

@@ -76,7 +76,7 @@ impl Replica {
     /// Is its whole log applied, with nothing under way?
     fn is_at_rest(&self) -> bool {
         self.applied == self.raft.raft.raft_log.last_index()
-            && self.raft.store().members().is_settled()
+            && !self.raft.store().members().is_joint()
             && self.transfer.is_none()
             && !(self.is_blank() || self.lacks_acknowledged() || self.waits_for_disk())
     }

@@ -30,8 +30,8 @@ impl Replica {
         Ok(Some((membership::for_raft(now, change), new)))
     }
 
-    /// Goes on towards other voters; one step at most (C10).
-    pub(crate) fn change_members(&mut self, wanted: &[NodeId], env: &Env) -> Result<Step, String> {
+    /// Goes on towards other members; one step at most (C10).
+    pub(crate) fn change_members(&mut self, wanted: &Members, env: &Env) -> Result<Step, String> {
         self.wake();
         let raft = &self.raft.raft;
         let term = raft.term;
@@ -54,12 +54,12 @@ impl Replica {
                 // One that was just added counts as active before it has said anything.
                 is_there: p.recent_active && p.matched > 0,
                 is_being_filled: p.pending_snapshot != 0
+                    || (p.recent_active && p.matched == 0)
                     || self.recovering_followers.contains(u64::from(n.0)),
             })
         };
-        let wanted = wanted.iter().copied().collect();
         let members = self.raft.store().members();
-        match membership::next(members, &wanted, env.config.node, self.lease.is_joint, learner) {
+        match membership::next(members, wanted, env.config.node, self.lease.is_joint, learner) {
             Next::Done => Ok(Step::Done),
             Next::LeadElsewhere => Ok(Step::LeadElsewhere),
             Next::Wait(why) => Ok(Step::UnderWay(why)),

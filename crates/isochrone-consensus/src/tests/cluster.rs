@@ -623,7 +623,7 @@ impl World {
             let led = matches!(peer.machine.roles.lock().unwrap().get(&shard), Some(Role::Leader(_)));
             let stays = image.members.voters.iter().filter(|n| self.wanted.contains(n) && **n != me);
             if led {
-                drop(peer.handle.change_members(shard, self.wanted.iter().copied().collect()));
+                drop(peer.handle.change_members(shard, Vec::from_iter(self.wanted.iter().copied())));
                 let goes = !self.wanted.contains(&me) || !image.members.voters.contains(&me);
                 if let Some(to) = stays.copied().next().filter(|_| goes && self.chance(4)) {
                     drop(peer.handle.transfer(shard, to));

@@ -4,7 +4,8 @@
 //! At READ COMMITTED checks move the snapshot to the present; they run when the statement has read all it
 //! needs. As in PostgreSQL, REPEATABLE READ finds parents in its snapshot and children in the present. A pin
 //! is made under the lock of the parent row, which its other writers need too. So below SERIALIZABLE it fails
-//! only if locks were lost.
+//! only if locks were lost. A parent in a global table is not locked, because its leader is far: the pins alone
+//! then keep a concurrent deletion and the new child from both committing.
 //!
 //! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
 //! takes such a parent away later, in this transaction too, has a check of its own.
@@ -226,7 +227,10 @@ impl<'a> Checker<'a> {
             }
             if some.len() > 1 {
                 let rows = Vec::from_iter(some.iter().filter_map(|(.., row)| row.clone()));
-                self.txn.announce(BatchRead::keys(rows, Lock::KeyShare)).await;
+                let is_global = rows.first().is_some_and(|row| self.txn.is_global(row));
+                self.txn
+                    .announce(BatchRead::keys(rows, if is_global { Lock::None } else { Lock::KeyShare }))
+                    .await;
             }
             for (values, key, found_at, row) in some {
                 self.pause(1).await?;
@@ -249,8 +253,9 @@ impl<'a> Checker<'a> {
     ) -> Result<Option<Timestamp>, Error> {
         let _wait = self.activity.waits_for(Wait::Row);
         let isolation = self.txn.isolation();
-        if isolation == Isolation::Serializable {
-            if let Some(row) = row {
+        let is_global = self.txn.is_global(key);
+        if isolation == Isolation::Serializable || is_global {
+            if let Some(row) = row.filter(|_| !is_global) {
                 self.txn.lock_soon(&row, Lock::KeyShare).await.map_err(kv_error)?;
             }
             // The client may hear that it is absent: that is an ordinary read.

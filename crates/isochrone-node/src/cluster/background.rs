@@ -62,6 +62,7 @@ impl Cluster {
             }),
             Box::pin(self.clone().reclaim_locks()),
             Box::pin(self.clone().revoke_read_leases()),
+            Box::pin(self.clone().renew_global_leases()),
             self.every(CLOSE_EVERY, |this| async move {
                 _ = tried("closing quiet shards", this.close_quiet().await)
             }),

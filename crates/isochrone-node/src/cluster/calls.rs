@@ -8,7 +8,7 @@ use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Health, Node, Reason, Settings, Shard, TargetReplicas};
 use isochrone_shard::Admin;
 use isochrone_shard::locks::MovedLock;
-use isochrone_shard::reads::grants::IndexId;
+use isochrone_shard::reads::grants::{GrantRequest, IndexId};
 
 use super::Cluster;
 use super::healing::stalls;
@@ -88,6 +88,9 @@ pub(super) enum Call {
     /// Give back the read lease that this process of yours holds. Answer: your highest read, a `Timestamp`.
     /// Since cluster version 4.
     ReturnLease(ShardId, IndexId, u64),
+    /// Give me global leases on these shards, which you lead. Answer: a `Vec<Option<Grant>>`. Since cluster
+    /// version 4.
+    RenewLeases(Vec<GrantRequest>),
 }
 
 impl Message for Call {
@@ -152,6 +155,10 @@ impl Message for Call {
             Call::Extend(held) => (25, *held).put(out),
             Call::Withdraw(at) => (26, *at).put(out),
             Call::CloseLease => out.push(27),
+            Call::RenewLeases(requests) => {
+                out.push(40);
+                requests.put(out);
+            }
             Call::ReturnLease(shard, IndexId { table, index }, incarnation) => {
                 (31, (*shard, *incarnation)).put(out);
                 (u64::from(*table), u64::from(*index)).put(out);
@@ -195,6 +202,7 @@ impl Message for Call {
                 let (shard, incarnation) = Message::take(r)?;
                 Call::ReturnLease(shard, IndexId { table: r.u32()?, index: r.u32()? }, incarnation)
             }
+            40 => Call::RenewLeases(Vec::take(r)?),
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -304,17 +312,25 @@ impl Message for Node {
     }
 }
 
+/// In the byte of a move's reason: replicas without a vote follow. Since cluster version 4.
+const HAS_NON_VOTERS: u8 = 0x80;
+
 impl Message for TargetReplicas {
     fn put(&self, out: &mut Vec<u8>) {
         self.voters.put(out);
-        out.push(self.reason as u8);
+        out.push(self.reason as u8 | if self.non_voters.is_empty() { 0 } else { HAS_NON_VOTERS });
         put_ts(out, self.since);
+        if !self.non_voters.is_empty() {
+            self.non_voters.put(out);
+        }
     }
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
-        let voters = Vec::take(r)?;
-        let reason = Reason::ALL.get(usize::from(r.u8()?)).ok_or(DecodeError::Invalid("reason of a move"))?.0;
-        Ok(TargetReplicas { voters, reason, since: r.ts()? })
+        let (voters, byte, since) = (Vec::take(r)?, r.u8()?, r.ts()?);
+        let reason = Reason::ALL.get(usize::from(byte & !HAS_NON_VOTERS));
+        let reason = reason.ok_or(DecodeError::Invalid("reason of a move"))?.0;
+        let non_voters = if byte & HAS_NON_VOTERS == 0 { Vec::new() } else { Vec::take(r)? };
+        Ok(TargetReplicas { voters, non_voters, reason, since })
     }
 }
 
@@ -378,6 +394,7 @@ impl Cluster {
             Call::Poll(snapshot) => encode(self.router.observer.answer_poll(from, snapshot)),
             Call::Revoke => encode(self.router.observer.answer_revocation(from, self.clocks.fault())),
             Call::ReturnLease(shard, index, asker) => encode(self.return_lease(shard, index, asker)),
+            Call::RenewLeases(all) => encode(Ok(Vec::from_iter(all.iter().map(|one| self.grant(from, one))))),
             Call::AdoptLocks(key, locks) => {
                 self.adopt_locks(key, locks).await;
                 encode(Ok(()))

@@ -70,18 +70,20 @@ pub(crate) fn freshest(all: Vec<ReplicaStatus>) -> BTreeMap<ShardId, ReplicaStat
 }
 
 impl Cluster {
-    /// Lets a shard's leader go on towards these voters.
-    pub(super) async fn change_members(&self, shard: &Descriptor, voters: Vec<NodeId>) -> Result<(), Error> {
+    /// Lets a shard's leader go on towards these members.
+    pub(super) async fn change_members(&self, shard: &Descriptor, target: Members) -> Result<(), Error> {
         match shard.leader.filter(|n| *n != self.identity.node) {
             Some(leader) => {
-                self.ask(leader, &Ask::ChangeMembers { shard: shard.shard, voters }, STEP_WAIT_MAX).await
+                let Members { voters, learners, .. } = target;
+                self.ask(leader, &Ask::ChangeMembers { shard: shard.shard, voters, learners }, STEP_WAIT_MAX)
+                    .await
             }
-            None => self.within(STEP_WAIT_MAX, self.change_members_here(shard.shard, voters)).await,
+            None => self.within(STEP_WAIT_MAX, self.change_members_here(shard.shard, target)).await,
         }
     }
 
     /// Some steps of a group that is led here.
-    pub(crate) async fn change_members_here(&self, shard: ShardId, target: Vec<NodeId>) -> Result<(), Error> {
+    pub(crate) async fn change_members_here(&self, shard: ShardId, target: Members) -> Result<(), Error> {
         for _ in 0..STEPS_MAX {
             let growing = self.placing.growing.lock().await;
             if self.local.is_alone() {
@@ -95,7 +97,7 @@ impl Cluster {
                 Step::LeadElsewhere => {
                     let status = self.group(shard).await?;
                     // A joint group is left for its new voters, even if the target has changed since.
-                    let stays = |n: &NodeId| status.members.is_joint() || target.contains(n);
+                    let stays = |n: &NodeId| status.members.is_joint() || target.voters.contains(n);
                     if let Some((_, to)) = self.successor(shard, &status, stays) {
                         return self.transfer_here(shard, to).await;
                     }

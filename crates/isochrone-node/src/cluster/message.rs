@@ -592,6 +592,8 @@ pub enum Ask {
         shard: ShardId,
         /// Its voters in the end.
         voters: Vec<NodeId>,
+        /// Its learners in the end. There are none before cluster version 4.
+        learners: Vec<NodeId>,
     },
     /// Who are the members of these shards' groups? Answer: `Vec<GroupStatus>`, of those whose lease you
     /// hold.
@@ -654,10 +656,13 @@ impl Message for Ask {
                 out.push(6);
                 put_u64(out, shard.0);
             }
-            Ask::ChangeMembers { shard, voters } => {
-                out.push(10);
+            Ask::ChangeMembers { shard, voters, learners } => {
+                out.push(if learners.is_empty() { 10 } else { 12 });
                 put_u64(out, shard.0);
                 voters.put(out);
+                if !learners.is_empty() {
+                    learners.put(out);
+                }
             }
             Ask::GroupStatus { shards } => {
                 out.push(11);
@@ -697,7 +702,11 @@ impl Message for Ask {
             5 => Ask::Transfer { shard: ShardId(r.u64()?), to: take_node(r)? },
             6 => Ask::Pin { shard: ShardId(r.u64()?) },
             7 => Ask::Drain,
-            10 => Ask::ChangeMembers { shard: ShardId(r.u64()?), voters: Vec::take(r)? },
+            kind @ (10 | 12) => Ask::ChangeMembers {
+                shard: ShardId(r.u64()?),
+                voters: Vec::take(r)?,
+                learners: if kind == 12 { Vec::take(r)? } else { Vec::new() },
+            },
             11 => {
                 let n = r.count(1)?;
                 let shards = (0..n).map(|_| r.u64().map(ShardId));

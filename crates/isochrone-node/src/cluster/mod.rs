@@ -10,6 +10,7 @@
 //!     router     requests for keys, to the leaders of their shards
 //!     routes     where keys live
 //!     read_leases  revocations of the leases under which followers read
+//!     global_reads  renewals of the leases on global tables
 //!     sampler    the keys of some of this gateway's transactions, for placement
 //!     pushdown   programs of queries, run over the rows here
 //!     sequences  unversioned rows, and the calls to their sequencers
@@ -42,6 +43,7 @@ pub mod bootstrap;
 mod calls;
 pub mod clocks;
 pub mod deadlocks;
+mod global_reads;
 pub(crate) mod healing;
 pub mod leaders;
 pub mod liveness;
@@ -78,7 +80,7 @@ use std::time::Duration;
 
 use isochrone_base::codec::{Reader, put_ts};
 use isochrone_base::version::Speaks;
-use isochrone_base::{Bytes, NodeId, Timestamp, bank, keyspace};
+use isochrone_base::{Bytes, Members, NodeId, Timestamp, bank, keyspace};
 use isochrone_clock::Hlc;
 use isochrone_consensus::Handle;
 use isochrone_env::Env;
@@ -680,7 +682,9 @@ impl Cluster {
                 encode(self.local.clear_range(&range).await.map_err(crate::services::error))
             }
             Ask::Transfer { shard, to } => encode(self.transfer_here(shard, to).await),
-            Ask::ChangeMembers { shard, voters } => encode(self.change_members_here(shard, voters).await),
+            Ask::ChangeMembers { shard, voters, learners } => {
+                encode(self.change_members_here(shard, Members { learners, ..voters.into() }).await)
+            }
             Ask::GroupStatus { shards } => encode(self.group_statuses(&shards).await),
             Ask::Pin { shard } => {
                 self.pins.pin(shard, self.env.clock.monotonic_ns());

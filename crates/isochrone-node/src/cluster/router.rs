@@ -3,6 +3,9 @@
 //!     request for a key ──▶ a read that the replica here can answer (R6)? else: led here? ──yes──▶ LocalShards, on this thread
 //!                              │ no
 //!                              ▼
+//!                     a read that a replica in this region may answer? (`nearby`)
+//!                              │ no
+//!                              ▼
 //!                     the leader, as far as known ──▶ "ask node 2" ──▶ node 2 ...   (at most HOPS_MAX)
 //!
 //! Where a key lives is known from the replicas here; for other keys a node keeps what it heard
@@ -14,6 +17,7 @@
 //! may have been done), and the coordinator above repeats it within its bounds.
 
 mod follow_ups;
+mod nearby;
 mod reads;
 
 use std::collections::BTreeMap;
@@ -39,6 +43,7 @@ use isochrone_shard::reads::changes::{ChangePage, ChangeRequest};
 use isochrone_shard::reads::grants::{Grant, PendingGrant};
 use isochrone_shard::wire::{Request, Response};
 
+pub(super) use self::nearby::Nearby;
 use self::reads::Reading;
 use super::healing::stalls::Stalls;
 use super::lock_ledger::{LockLedger, released_by};
@@ -69,6 +74,7 @@ pub struct Router {
     routes: RwLock<Routes>,
     /// Who was heard to lead a shard, where the replica here knows it less well.
     leaders: RwLock<BTreeMap<ShardId, NodeId>>,
+    nearby: RwLock<Nearby>,
     pub(super) ledger: LockLedger,
     pub(super) sampler: Sampler,
     hops: AtomicU64,
@@ -130,6 +136,7 @@ impl Router {
             network,
             routes: RwLock::default(),
             leaders: RwLock::default(),
+            nearby: RwLock::default(),
             ledger: LockLedger::default(),
             sampler: Sampler::default(),
             hops: AtomicU64::new(0),
@@ -242,6 +249,9 @@ impl Router {
 
     /// Where the request goes when it is not for this node; see the module.
     async fn remote(&self, key: &[u8], mut request: Request, wait_max: Duration) -> Result<Response, Error> {
+        if let Some(answer) = self.ask_nearby(key, &request).await {
+            return answer;
+        }
         let Some((shard, nodes)) = self.shard_at(key) else {
             self.mark_stale(key);
             return Err(Error::NotServed(format!("where key {key:02x?} lives is not known")));
@@ -638,6 +648,9 @@ impl ShardClient for Router {
         if self.leads(&key) {
             return self.local.validate(txn, spans, ts);
         }
+        if let Some(answer) = self.local.validate_here(txn, &spans, ts) {
+            return Box::pin(std::future::ready(answer));
+        }
         Box::pin(async move {
             let request = Request::Validate { txn, spans, ts };
             self.ask(&key, request, ANSWER_WAIT_MAX, |r| matches!(r, Response::Done).then_some(())).await
@@ -758,6 +771,10 @@ impl ShardClient for Router {
 
     fn is_remote(&self, key: &[u8]) -> bool {
         !self.leads(key) && self.descriptor(key).is_some_and(|shard| shard.leader.is_some())
+    }
+
+    fn is_global(&self, key: &[u8]) -> bool {
+        self.has_global_reads(key)
     }
 
     fn route(&self, range: &KeyRange) -> Vec<KeyRange> {

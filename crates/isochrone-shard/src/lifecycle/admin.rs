@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, LogIndex, RangeSet, Term, Timestamp, bank};
 use isochrone_storage::{Snapshot, WriteBatch, mvcc};
 
@@ -39,6 +39,8 @@ pub enum Admin {
     Checkpoint(u64),
     /// Until the next command, timestamps are closed by this epoch (see [`crate::reads::quiet`]).
     Quiet(Epoch),
+    /// Global leases may cover timestamps up to this one (GR8). From cluster version 4.
+    LeaseLimit(Timestamp),
 }
 
 impl Admin {
@@ -62,6 +64,10 @@ impl Admin {
                 out.push(4);
                 epoch.encode(out);
             }
+            Admin::LeaseLimit(limit) => {
+                out.push(7);
+                put_ts(out, *limit);
+            }
         }
     }
 
@@ -76,12 +82,16 @@ impl Admin {
             3 => MergeId::decode(r).map(|(step, id)| Admin::Merge(step, id)),
             4 => Epoch::decode(r).map(Admin::Quiet),
             kind @ (5 | 6) => Ok(Admin::Boundary(r.key()?, kind == 6)),
+            7 => r.ts().map(Admin::LeaseLimit),
             _ => Err(DecodeError::Invalid("kind of an administrative entry")),
         }
     }
 
-    pub(crate) fn needs_range_sets(&self) -> bool {
-        matches!(self, Admin::Boundary(..) | Admin::Merge(_, MergeId { right_key: Some(_), .. }))
+    pub(crate) fn needs_version_4(&self) -> bool {
+        matches!(
+            self,
+            Admin::Boundary(..) | Admin::LeaseLimit(_) | Admin::Merge(_, MergeId { right_key: Some(_), .. })
+        )
     }
 
     pub(crate) fn kind(&self) -> &'static str {
@@ -90,6 +100,7 @@ impl Admin {
             Admin::Sticky(_) | Admin::Boundary(..) => "sticky",
             Admin::Checkpoint(_) => "checkpoint",
             Admin::Quiet(_) => "quiet",
+            Admin::LeaseLimit(_) => "lease limit",
         }
     }
 }
@@ -226,6 +237,10 @@ impl Shards {
             Admin::Boundary(key, stays) => g.repl.apply_boundary(&key, stays),
             Admin::Quiet(epoch) => {
                 g.repl.quiet = Some(epoch);
+                Outcome::Done
+            }
+            Admin::LeaseLimit(limit) => {
+                g.repl.lease_limit = g.repl.lease_limit.max(limit);
                 Outcome::Done
             }
             Admin::Checkpoint(number) => {

@@ -47,7 +47,14 @@ impl LocalShards {
             let newest = rows.newest_seen.max(shard.newest_unseen(view)).min(who.ts);
             Ok(Page { rows: Vec::new(), rest, newest })
         };
-        let page = match shard.scan_by(who, range, false, &mut read) {
+        let leased = shard
+            .reads_globally()
+            .then(|| shard.scan_as_replica_by(Shard::may_answer, who, range, false, &mut read));
+        let step = match leased {
+            Some(Ok(page)) => Ok(Step::Done(page)),
+            _ => shard.scan_by(who, range, false, &mut read),
+        };
+        let page = match step {
             Ok(Step::Done(page)) => page,
             Ok(Step::Blocked(_) | Step::Limit(_)) => return Err(declined()),
             // Under a grant this node would do alone what the leaders do side by side.

@@ -5,7 +5,8 @@
 //!
 //! A *snapshot grant* serves the other reads of one snapshot, however busy the shard is. A *read lease*
 //! serves all reads of one index for a moment, if that index is rarely written. Both ride on the answer to a
-//! read, so a grant costs no message until a writer revokes a lease.
+//! read, so a grant costs no message until a writer revokes a lease. A *global lease* is a read lease on a whole
+//! shard that is renewed in the background (see `global`).
 //!
 //! Invariants
 //!   GR1  A snapshot grant closes its timestamp for the whole shard. That lies at or below the applied read
@@ -14,13 +15,14 @@
 //!   GR3  A grant goes only to a replica that has applied the same splits and merges as its leader, and counts
 //!        only for that replica.
 //!   GR4  A lease is given only to a replica that has all writes of the index, and while none is pending. It
-//!        covers no timestamp above the applied read limit.
+//!        covers no timestamp above the applied read limit, or a global one above the lease limit (GR8).
 //!   GR5  A write is latched only when the leases on its keys have ended. The timestamp cache then has the
 //!        highest read that their holders reported, or else the highest timestamp that they covered.
 //!   GR6  A revocation also voids the grants that are on their way. Only the process that has asked for a
 //!        lease answers its revocation, and the answer ends no later lease.
 //!   GR7  A holder relies on a lease for less time than its leader honours it, and that time ends within the
-//!        group's lease (L1). No lease is out during a transfer, a split or a freeze.
+//!        group's lease (L1), unless the lease is global and so binds later leaders (GR9). No lease is out
+//!        during a transfer, a split or a freeze.
 //!
 //! GR1 to GR6 keep every write above the reads of its key (T5), whatever clocks do. GR7 keeps reads fresh,
 //! and rests on the rates of monotonic clocks as the leader's own reads do.
@@ -28,6 +30,7 @@
 //! How it fails: without a grant the leader answers. A holder that does not answer a revocation delays the
 //! write until its lease has run out.
 
+mod global;
 mod holder;
 mod leases;
 mod snapshots;
@@ -36,6 +39,7 @@ use std::time::Duration;
 
 use isochrone_base::{Key, KeyRange, LogIndex, NodeId, ShardId, Timestamp, bank, keyspace};
 
+pub use self::global::{GLOBAL_LEASE, LIMIT_AHEAD};
 pub(crate) use self::holder::Grants;
 pub use self::holder::PendingGrant;
 pub(crate) use self::leases::{Leases, Revocations};
@@ -53,12 +57,18 @@ pub struct IndexId {
 }
 
 impl IndexId {
+    /// Stands for all keys of a shard, in a global lease. No user's table has this id.
+    pub const ALL: IndexId = IndexId { table: 0, index: 0 };
+
     fn of(key: &[u8]) -> Option<IndexId> {
         keyspace::user_index_of(key).map(|(table, index)| IndexId { table, index })
     }
 
     fn keys(self) -> KeyRange {
-        KeyRange::prefix(&keyspace::index_prefix(self.table, self.index))
+        match self {
+            IndexId::ALL => KeyRange::all(),
+            _ => KeyRange::prefix(&keyspace::index_prefix(self.table, self.index)),
+        }
     }
 }
 

@@ -162,6 +162,18 @@ impl Shard {
         self.followed(who).map(|()| answers)
     }
 
+    /// As the leader or as any replica, whichever this one may. A global lease needs no quorum, so it is first.
+    pub(crate) fn look_up_in_any_role(&self, who: ReadAs, lookups: &Lookups) -> Result<Step<Answers>, Error> {
+        let as_replica = || self.look_up_as_replica(who, lookups).map(Step::Done);
+        if let Some(Ok(answers)) = self.reads_globally().then(as_replica) {
+            return Ok(answers);
+        }
+        match self.look_up(who, lookups) {
+            Err(e @ Error::NotLeader { .. }) => as_replica().map_err(|_| e),
+            answer => answer,
+        }
+    }
+
     /// RD1 for pages that were read after `visible` changes, without the noticed pieces in `unlisted`.
     fn record_pages(
         &self,

@@ -596,7 +596,7 @@ impl Shard {
                 Outcome::Done
             }
             Command::Release => {
-                g.repl.holder = NodeId(0);
+                (g.repl.holder, g.repl.lease_limit) = (NodeId(0), Timestamp::MIN); // GR10
                 g.repl.put_shard(batch);
                 Outcome::Done
             }

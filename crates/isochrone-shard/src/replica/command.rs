@@ -620,7 +620,7 @@ impl Command {
         match self {
             Command::Stage { needs_version_4: true, .. } => VERSION_SETS,
             Command::Fix { .. } | Command::Stage { .. } | Command::Append { .. } => VERSION_STAGED,
-            Command::Admin(admin) if admin.needs_range_sets() => VERSION_SETS,
+            Command::Admin(admin) if admin.needs_version_4() => VERSION_SETS,
             Command::Split { cut: Cut::Around(_), .. } => VERSION_SETS,
             Command::Commit1 { piece, .. } | Command::Prepare { piece, .. } if piece.needs_version_4() => {
                 VERSION_SETS

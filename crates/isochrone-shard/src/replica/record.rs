@@ -1,7 +1,7 @@
 //! What a shard replicates besides versions, and how it lies in the engine.
 //!
 //!     a shard "shard"                      descriptor (range, members), floor, GC threshold, lease holder, truncation, quiet mark
-//!     a shard "applied"                    applied index and term, closed, read limit, highest timestamp
+//!     a shard "applied"                    applied index and term, closed, read limit, highest timestamp, lease limit
 //!     a shard "installing"                 a snapshot is being installed: what it clears (see `snapshot`)
 //!     r shard deadline txn piece           record: prepared or staged (with its writes), committed, aborted
 //!     r shard deadline txn piece 01        what a staged piece was given later: p, and the anchor's list of pieces (R28)
@@ -331,6 +331,8 @@ pub(crate) struct Replicated {
     pub(crate) applied_term: Term,
     pub(crate) closed: Timestamp,
     pub(crate) read_limit: Timestamp,
+    /// No global lease covers a higher timestamp (GR8).
+    pub(crate) lease_limit: Timestamp,
     /// The highest timestamp that stands anywhere in this shard.
     pub(crate) newest: Timestamp,
     pub(crate) prepared: BTreeMap<RecordKey, Arc<PreparedPiece>>,
@@ -357,6 +359,7 @@ impl Replicated {
             applied_term: 0,
             closed: Timestamp::MIN,
             read_limit: Timestamp::MIN,
+            lease_limit: Timestamp::MIN,
             newest: Timestamp::MIN,
             prepared: BTreeMap::new(),
             tombstones: BTreeMap::new(),
@@ -433,6 +436,9 @@ impl Replicated {
         put_ts(&mut out, self.closed);
         put_ts(&mut out, self.read_limit);
         put_ts(&mut out, self.newest);
+        if self.lease_limit > Timestamp::MIN {
+            put_ts(&mut out, self.lease_limit);
+        }
         out
     }
 
@@ -483,6 +489,9 @@ impl Replicated {
         out.closed = r.ts()?;
         out.read_limit = r.ts()?;
         out.newest = r.ts()?;
+        if r.remaining() > 0 {
+            out.lease_limit = r.ts()?;
+        }
         r.finish()?;
         Ok(out)
     }

@@ -1,5 +1,7 @@
 //! Snapshot grants and read leases: the invariants GR1 to GR7 of [`crate::reads::grants`].
 
+mod global;
+
 use std::task::Poll;
 use std::time::Duration;
 

@@ -26,8 +26,13 @@ fn split_off<T>(
 impl GrantRequest {
     /// Appends it. Its read has to follow.
     pub fn put(&self, out: &mut Vec<u8>) {
-        let GrantRequest { shard, epoch, applied, index, ts, is_snapshot, incarnation } = *self;
         out.extend(PREFIX);
+        self.put_fields(out);
+    }
+
+    /// Appends it as part of another message.
+    pub fn put_fields(&self, out: &mut Vec<u8>) {
+        let GrantRequest { shard, epoch, applied, index, ts, is_snapshot, incarnation } = *self;
         for number in [shard.0, epoch, applied, index.table.into(), index.index.into(), incarnation] {
             put_u64(out, number);
         }
@@ -40,16 +45,22 @@ impl GrantRequest {
     /// # Errors
     /// It is cut short or malformed.
     pub fn split_off(request: Bytes) -> Result<(Option<GrantRequest>, Bytes), DecodeError> {
-        split_off(request, |r| {
-            Ok(GrantRequest {
-                shard: ShardId(r.u64()?),
-                epoch: r.u64()?,
-                applied: r.u64()?,
-                index: IndexId { table: r.u32()?, index: r.u32()? },
-                incarnation: r.u64()?,
-                ts: r.ts()?,
-                is_snapshot: take_bool(r)?,
-            })
+        split_off(request, GrantRequest::take_fields)
+    }
+
+    /// The inverse of [`GrantRequest::put_fields`].
+    ///
+    /// # Errors
+    /// It is cut short or malformed.
+    pub fn take_fields(r: &mut Reader) -> Result<GrantRequest, DecodeError> {
+        Ok(GrantRequest {
+            shard: ShardId(r.u64()?),
+            epoch: r.u64()?,
+            applied: r.u64()?,
+            index: IndexId { table: r.u32()?, index: r.u32()? },
+            incarnation: r.u64()?,
+            ts: r.ts()?,
+            is_snapshot: take_bool(r)?,
         })
     }
 }
@@ -58,6 +69,11 @@ impl Grant {
     /// Appends it. The answer has to follow.
     pub fn put(&self, out: &mut Vec<u8>) {
         out.extend(PREFIX);
+        self.put_fields(out);
+    }
+
+    /// Appends it as part of another message.
+    pub fn put_fields(&self, out: &mut Vec<u8>) {
         put_bool(out, matches!(self, Grant::Lease { .. }));
         match self {
             Grant::Snapshot { lacking } => put_list(out, lacking, |out, key| put_bytes(out, key)),
@@ -73,10 +89,18 @@ impl Grant {
     /// # Errors
     /// It is cut short or malformed.
     pub fn split_off(answer: Bytes) -> Result<(Option<Grant>, Bytes), DecodeError> {
-        split_off(answer, |r| match take_bool(r)? {
+        split_off(answer, Grant::take_fields)
+    }
+
+    /// The inverse of [`Grant::put_fields`].
+    ///
+    /// # Errors
+    /// It is cut short or malformed.
+    pub fn take_fields(r: &mut Reader) -> Result<Grant, DecodeError> {
+        match take_bool(r)? {
             false => Ok(Grant::Snapshot { lacking: take_list(r, 1, Reader::key)? }),
             true => Ok(Grant::Lease { upto: r.ts()?, duration: take_duration(r)? }),
-        })
+        }
     }
 }
 

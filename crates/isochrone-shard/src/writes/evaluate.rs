@@ -462,6 +462,9 @@ impl Shard {
         if g.by_piece.contains_key(&(id.txn, id.piece)) {
             return Ok(Evaluated::Blocked(g.blocked_by(piece_hash(id.txn, id.piece), None)));
         }
+        if let Some(blocked) = self.revoke_global(g) {
+            return Ok(Evaluated::Blocked(blocked));
+        }
         g.leave_list();
         let closed = g.promised();
         let reads = staged.piece.writes.iter().map(|w| g.cache.highest(&w.key, id.txn).next());

@@ -89,6 +89,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("repair-parts-tenants", repairs::node_is_lost::<true>),
     ("writer-ignores-read-leases", grants::write_under_a_lease),
     ("failed-holder-keeps-its-leases", grants::deaf_holder),
+    ("leased-validation-not-remembered", crate::script::regions::global::parent_is_deleted),
     ("lease-does-not-end", races::paused_leader),
     ("clock-sleeps", races::sleeping_leader),
     ("lease-is-never-extended", leases::meta_range_stalls),

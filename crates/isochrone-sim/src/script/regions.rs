@@ -4,6 +4,8 @@
 //! and its leader in region 0. So a client in region 1 is far from it, and from its quorum.
 
 pub mod costs;
+pub mod global;
+pub mod non_voters;
 pub mod residency;
 pub mod zones;
 

@@ -8,6 +8,7 @@ mod concurrency;
 mod deadlocks;
 mod edits;
 mod faults;
+mod global_tables;
 mod grants;
 mod hubs;
 mod notices;

@@ -259,6 +259,10 @@ impl KvTxn for Txn {
         done()
     }
 
+    fn is_global(&self, key: &[u8]) -> bool {
+        temporary_table_of(key).is_none() && self.cx.coordinator.client.is_global(key)
+    }
+
     fn is_remote(&self, key: &[u8]) -> bool {
         temporary_table_of(key).is_none() && self.cx.coordinator.client.is_remote(key)
     }

@@ -1,7 +1,7 @@
 //! Replicas are read and compared: by a hash of their rows at one entry of the log.
 //!
 //! A leader goes through its shards once in `scrub_interval`. Each replica also reads all its old versions, so that the engine checks
-//! every block. A replica that differs from a majority of the voters is told so, and its node heals as from any damage.
+//! every block. A replica that differs from a majority of the members is told so, and its node heals as from any damage.
 
 use std::time::Duration;
 
@@ -48,10 +48,10 @@ impl Cluster {
         }
     }
 
-    /// One row for each voter.
+    /// One row for each replica, with or without a vote.
     pub(in crate::cluster) async fn compare(&self, shard: &Descriptor) -> Vec<Compared> {
-        let (key, voters) = (&shard.founding_key, &shard.members.voters);
-        let mut found: Vec<_> = voters
+        let (key, members) = (&shard.founding_key, &shard.members.all());
+        let mut found: Vec<_> = members
             .iter()
             .map(|node| Compared { shard: shard.shard, node: *node, checksum: None, agrees: None })
             .collect();
@@ -64,7 +64,7 @@ impl Cluster {
             return found;
         };
         let answers =
-            self.order_all::<u64>(voters.clone(), &Call::Checksum(shard.shard, number), HASH_WAIT_MAX).await;
+            self.order_all::<u64>(members.clone(), &Call::Checksum(shard.shard, number), HASH_WAIT_MAX).await;
         let sums: Vec<Option<u64>> = answers.into_iter().map(|(_, sum)| sum.ok()).collect();
         let majority = sums
             .iter()
@@ -72,7 +72,7 @@ impl Cluster {
             .copied()
             .find(|sum| 2 * sums.iter().filter(|s| **s == Some(*sum)).count() > sums.len());
         if sums.iter().flatten().min() != sums.iter().flatten().max() {
-            tracing::error!(shard = %shard.shard, ?voters, ?sums, "replicas differ");
+            tracing::error!(shard = %shard.shard, ?members, ?sums, "replicas differ");
         }
         for (replica, sum) in found.iter_mut().zip(sums) {
             (replica.checksum, replica.agrees) = (sum, sum.zip(majority).map(|(a, b)| a == b));

@@ -103,7 +103,12 @@ fn messages_come_back() {
         Ask::Transfer { shard: ShardId(1), to: NodeId(3) },
         Ask::Pin { shard: ShardId(1) },
         Ask::Drain,
-        Ask::ChangeMembers { shard: ShardId(9), voters: vec![NodeId(1), NodeId(70_000)] },
+        Ask::ChangeMembers {
+            shard: ShardId(9),
+            voters: vec![NodeId(1), NodeId(70_000)],
+            learners: Vec::new(),
+        },
+        Ask::ChangeMembers { shard: ShardId(9), voters: vec![NodeId(1)], learners: vec![NodeId(2)] },
         Ask::GroupStatus { shards: vec![ShardId(0), ShardId(u64::MAX)] },
         Ask::Orphans { locks: vec![HeldLock { txn: TxnId(7), key: b"k".to_vec() }] },
         Ask::Locks,

@@ -45,8 +45,9 @@ fn drop_ended_targets(survey: &mut Survey) {
             return !is_complete;
         };
         let is_there = |n: &NodeId| members.voters.contains(n) || nodes[n].health <= Health::Draining;
-        *members != Members::from(&target.voters[..])
+        *members != target.members()
             && target.voters.iter().all(is_there)
+            && target.non_voters.iter().all(|n| members.learners.contains(n) || is_there(n))
             && *now < target.since.plus_micros(TARGET_AGE_MAX.as_micros() as u64)
     });
 }
@@ -134,9 +135,9 @@ impl Cluster {
             .shards
             .iter()
             .filter_map(|shard| {
-                let Descriptor { shard: id, members, .. } = &shard.at;
-                let nearest = (self.places() && !members.is_settled()).then_some(&members.voters);
-                Some(self.step_towards(&shard.at, survey.targets.get(id).map(|w| &w.voters).or(nearest)?))
+                let nearest = survey.nearest_end(shard).filter(|_| self.places());
+                let target = survey.targets.get(&shard.at.shard).map(|target| target.members());
+                Some(self.step_towards(&shard.at, target.or(nearest)?))
             })
             .collect();
         let merges = merges.iter().map(|merge| self.begin_merge(merge));
@@ -167,10 +168,10 @@ impl Cluster {
         })
     }
 
-    async fn step_towards(&self, shard: &Descriptor, voters: &[NodeId]) -> Result<(), Error> {
-        let new = voters.iter().copied().filter(|n| !shard.members.voters.contains(n)).collect();
+    async fn step_towards(&self, shard: &Descriptor, target: Members) -> Result<(), Error> {
+        let new = target.all().into_iter().filter(|n| !shard.members.voters.contains(n)).collect();
         // Who misses it makes the replica when the leader has spoken for a while.
         let call = Call::Expect(shard.clone());
-        join(self.order_all::<()>(new, &call, SECOND), self.change_members(shard, voters.to_vec())).await.1
+        join(self.order_all::<()>(new, &call, SECOND), self.change_members(shard, target)).await.1
     }
 }

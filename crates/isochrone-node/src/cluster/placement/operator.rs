@@ -150,6 +150,7 @@ impl Cluster {
         Box::pin(async move {
             let target = TargetReplicas {
                 voters: isochrone_base::Members::from(voters).voters,
+                non_voters: Vec::new(),
                 reason: Reason::Operator,
                 since: self.clock.physical(),
             };
@@ -185,6 +186,14 @@ impl Cluster {
                 found.load
             ),
         ];
+        if zone.keeps_non_voters() {
+            let regions =
+                if zone.global_reads { ", and global reads need a replica in each region" } else { "" };
+            let (has, wanted) = (found.at.members.learners.len(), zone.non_voters());
+            lines.push(format!(
+                "it also has {has} replicas without a vote; its zone asks for {wanted}{regions}"
+            ));
+        }
         if found.is_grouped {
             lines.push(format!(
                 "its keys are grouped by the transactions that use them; ranges: {}",

@@ -102,7 +102,7 @@ impl Cluster {
 
         let mut named: BTreeSet<NodeId> = self.network.peers().iter().map(|p| p.node).collect();
         named.extend(shards.iter().flat_map(|s| s.at.members.all()));
-        named.extend(targets.values().flat_map(|w| &w.voters));
+        named.extend(targets.values().flat_map(|w| w.members().all()));
         // This node may never have met one that is lost, and yet has to see its removal through.
         let recorded = self.liveness.known().into_iter();
         named.extend(recorded.filter(|r| is_unsettled(r, &policy)).map(|r| r.node));

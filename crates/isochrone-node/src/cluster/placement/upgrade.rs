@@ -95,7 +95,8 @@ impl Cluster {
         let mut all: Vec<Descriptor> =
             freshest(self.services()?.replicas_of_all().await?).into_values().map(Into::into).collect();
         all.retain(|shard| shard.members != Members::from(&target[..]));
-        for step in join_all(all.iter().map(|shard| self.change_members(shard, target.clone()))).await {
+        for step in join_all(all.iter().map(|shard| self.change_members(shard, target.clone().into()))).await
+        {
             tried("a membership change", step);
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use isochrone_base::{Key, KeyRange, ShardId, Timestamp, bank};
 
 use super::leases::INDEXES_MAX;
-use super::{Grant, GrantRequest, IndexId, READ_LEASE_MAX};
+use super::{Grant, GrantRequest, IndexId};
 use crate::api::ReadAs;
 use crate::shard::{Inner, Shard};
 use crate::shards::Shards;
@@ -17,6 +17,8 @@ const RELIED_ON_TENTHS: u64 = 8;
 
 struct Lease {
     keys: KeyRange,
+    /// The replica's epoch when it asked.
+    epoch: u64,
     upto: Timestamp,
     until_ns: u64,
 }
@@ -29,6 +31,8 @@ pub(crate) struct Grants {
     /// It has come or served a read since the last tick, so the replica does not rest.
     pub(crate) is_snapshot_used: bool,
     leases: BTreeMap<IndexId, Lease>,
+    /// Counts the revocations that it has answered (GR6).
+    revocations: u64,
 }
 
 impl Grants {
@@ -62,14 +66,14 @@ pub struct PendingGrant {
     pub request: GrantRequest,
     replica: Arc<Shard>,
     sent_ns: u64,
-    /// The node's count of revocations at that time (GR6).
+    /// The replica's count of revocations at that time (GR6).
     revocations: u64,
 }
 
 impl PendingGrant {
     /// The answer has brought a grant.
     pub fn accept(&self, grant: Grant) {
-        let GrantRequest { index, ts, .. } = self.request;
+        let GrantRequest { index, ts, epoch, .. } = self.request;
         let g = &mut *self.replica.lock();
         self.replica.touch();
         let grants = &mut g.grants;
@@ -81,12 +85,14 @@ impl PendingGrant {
                 }
             }
             Grant::Lease { upto, duration } => {
-                let revocations = self.replica.config.activity.leases_returned.load(Ordering::SeqCst);
-                let is_void = revocations != self.revocations && !bank::has("overtaken-lease-counts");
+                let is_void = grants.revocations != self.revocations && !bank::has("overtaken-lease-counts");
                 let tenths = if bank::has("holder-relies-too-long") { 20 } else { RELIED_ON_TENTHS };
-                let until_ns = self.sent_ns + duration.min(READ_LEASE_MAX).as_nanos() as u64 / 10 * tenths;
+                let until_ns = self.sent_ns + duration.min(index.lease_max()).as_nanos() as u64 / 10 * tenths;
                 if !is_void {
-                    grants.add_lease(index, Lease { keys: index.keys(), upto, until_ns });
+                    grants.add_lease(index, Lease { keys: index.keys(), epoch, upto, until_ns });
+                    if index == IndexId::ALL {
+                        self.replica.global_until_ns.store(until_ns, Ordering::Relaxed);
+                    }
                 }
             }
         }
@@ -97,7 +103,7 @@ impl Shard {
     /// Does a grant let this replica read these keys? The caller still has to look for uncertain versions.
     pub(crate) fn is_granted(&self, g: &mut Inner, who: ReadAs, keys: &KeyRange) -> bool {
         let has_snapshot = g.grants.has_snapshot_for(who, keys);
-        if !has_snapshot && !self.has_lease_for(&g.grants, who, keys) {
+        if !has_snapshot && !self.has_global_lease_for(g, who) && !self.has_lease_for(&g.grants, who, keys) {
             return false;
         }
         if g.is_blocked(who, keys) && !bank::has("grant-passes-prepares") {
@@ -115,28 +121,47 @@ impl Shard {
         IndexId::of(&keys.start).and_then(|index| held.leases.get(&index)).is_some_and(|lease| {
             lease.keys.contains_range(keys)
                 && (who.ts <= lease.upto || bank::has("holder-reads-above-its-lease"))
-                && self.clock.monotonic_ns() < lease.until_ns
-                // H8: the monotonic clock may have stood still.
-                && self.clock.behind_max_us() == 0
+                && self.relies_on(lease)
         })
+    }
+
+    /// GR8. A merge changes the epoch, so the lease covers only the keys for which it was given.
+    pub(super) fn has_global_lease_for(&self, g: &Inner, who: ReadAs) -> bool {
+        let window_end = if bank::has("global-lease-ignores-the-window") { who.ts } else { who.uncertain_to };
+        g.grants.leases.get(&IndexId::ALL).is_some_and(|lease| {
+            lease.epoch == g.repl.epoch && who.ts.max(window_end) <= lease.upto && self.relies_on(lease)
+        })
+    }
+
+    /// GR7. The monotonic clock may have stood still (H8).
+    fn relies_on(&self, lease: &Lease) -> bool {
+        self.clock.monotonic_ns() < lease.until_ns && self.clock.behind_max_us() == 0
     }
 
     /// What to add to a read of this key that goes to the leader. `None`: no grant is given for such keys.
     pub fn request_grant(self: Arc<Shard>, who: ReadAs, key: &[u8]) -> Option<PendingGrant> {
-        let index = IndexId::of(key)?;
-        let (epoch, applied) = {
-            let g = self.lock();
-            (g.repl.epoch, g.written)
-        };
         // Other exact reads may be at a commit's own candidate (R45), which a grant would then push.
         let is_snapshot = who.observed != Timestamp::MIN && who.uncertain_to <= who.ts;
-        let (shard, ts, incarnation) = (self.id, who.ts, self.config.incarnation);
-        Some(PendingGrant {
+        Some(self.request(IndexId::of(key)?, who.ts, is_snapshot))
+    }
+
+    pub(super) fn request(
+        self: Arc<Shard>,
+        index: IndexId,
+        ts: Timestamp,
+        is_snapshot: bool,
+    ) -> PendingGrant {
+        let (epoch, applied, revocations) = {
+            let g = self.lock();
+            (g.repl.epoch, g.written, g.grants.revocations)
+        };
+        let (shard, incarnation) = (self.id, self.config.incarnation);
+        PendingGrant {
             request: GrantRequest { shard, epoch, applied, index, ts, is_snapshot, incarnation },
             sent_ns: self.clock.monotonic_ns(),
-            revocations: self.config.activity.leases_returned.load(Ordering::SeqCst),
+            revocations,
             replica: self,
-        })
+        }
     }
 }
 
@@ -147,9 +172,10 @@ impl Shards {
         if incarnation != self.config.incarnation && !bank::has("restarted-holder-answers") {
             return None;
         }
-        let activity = &self.config.activity;
-        activity.leases_returned.fetch_add(1, Ordering::SeqCst);
-        self.get(shard)?.lock().grants.leases.remove(&index);
-        Some(Timestamp(activity.highest_leased_read.load(Ordering::SeqCst)))
+        let replica = self.get(shard)?;
+        let grants = &mut replica.lock().grants;
+        grants.revocations += 1;
+        grants.leases.remove(&index);
+        Some(Timestamp(self.config.activity.highest_leased_read.load(Ordering::SeqCst)))
     }
 }

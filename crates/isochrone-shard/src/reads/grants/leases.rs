@@ -15,7 +15,7 @@ use isochrone_base::sync::lock;
 use isochrone_base::{LogIndex, NodeId, ShardId, Term, Timestamp, TxnId, bank};
 use tokio::sync::Notify;
 
-use super::{Grant, GrantRequest, IndexId};
+use super::{GLOBAL_LEASE, Grant, GrantRequest, IndexId, LIMIT_AHEAD};
 use crate::api::{Error, Write};
 use crate::config::us;
 use crate::lifecycle::handover::IDLE_WAIT_MAX;
@@ -30,6 +30,16 @@ pub const READ_LEASE_MAX: Duration = Duration::from_millis(300);
 pub(super) const INDEXES_MAX: usize = 1_024;
 /// Revocations that wait to be sent. The lease of a further one runs out instead.
 const QUEUED_MAX: usize = 4_096;
+
+/// Stands for whoever holds the global leases of earlier leaders (GR9). No node has this id.
+const UNKNOWN_HOLDERS: NodeId = NodeId(0);
+
+impl IndexId {
+    /// The longest lease on it.
+    pub(super) fn lease_max(self) -> Duration {
+        if self == IndexId::ALL { GLOBAL_LEASE } else { READ_LEASE_MAX }
+    }
+}
 
 /// An index that followers read, and that nobody has written since the first of these reads.
 struct Unwritten {
@@ -55,6 +65,10 @@ pub(crate) struct Leases {
     unwritten: BTreeMap<IndexId, Unwritten>,
     out: BTreeMap<(IndexId, NodeId), Lease>,
     last_number: u64,
+    /// A replica has asked for a global lease, so the lease limit is raised until then.
+    pub(super) global_wanted_until_ns: Option<u64>,
+    /// The highest lease limit that was proposed.
+    pub(super) limit_proposed: Timestamp,
 }
 
 impl Leases {
@@ -63,9 +77,14 @@ impl Leases {
         !self.out.is_empty()
     }
 
+    /// Is one out that the read limit bounds?
+    pub(crate) fn need_the_read_limit(&self) -> bool {
+        self.out.last_key_value().is_some_and(|((index, _), _)| *index != IndexId::ALL)
+    }
+
     /// Is there nothing left to expire?
     pub(crate) fn is_empty(&self) -> bool {
-        self.out.is_empty() && self.unwritten.is_empty()
+        self.out.is_empty() && self.unwritten.is_empty() && self.global_wanted_until_ns.is_none()
     }
 }
 
@@ -128,20 +147,14 @@ impl Shard {
         let known = all.get_mut(&index)?;
         (known.last_read_ns, known.reads) = (now_ns, known.reads.saturating_add(1));
         let is_old = Duration::from_nanos(now_ns - known.first_read_ns) >= self.config.read_lease_after;
-        (is_old && known.reads >= self.config.read_lease_reads).then_some(known)
+        (is_old && (index == IndexId::ALL || known.reads >= self.config.read_lease_reads)).then_some(known)
     }
 
-    pub(super) fn grant_lease(&self, g: &mut Inner, to: NodeId, request: &GrantRequest) -> Option<Grant> {
-        let GrantRequest { applied, index, ts, incarnation, .. } = *request;
-        let now_ns = self.clock.monotonic_ns();
-        if applied < self.count_read(g, index, now_ns)?.written && !bank::has("lease-ignores-the-lag") {
-            return None;
-        }
+    /// What a lease on one index that is given now covers, and how long it lasts.
+    fn index_terms(&self, g: &Inner, now_ns: u64) -> Option<(Timestamp, Duration)> {
         // GR7. The endless lease of a sole voter can end at any moment (L5).
         let mut group_until_ns = self.lease_until.load(Ordering::Acquire);
-        if group_until_ns == u64::MAX
-            || g.inflight.values().any(|proposal| proposal.moves_keys) && !bank::has("lease-during-a-split")
-        {
+        if group_until_ns == u64::MAX {
             return None;
         }
         if bank::has("lease-outlasts-its-leader") {
@@ -152,9 +165,35 @@ impl Shard {
         if !bank::has("lease-above-the-read-limit") {
             upto = upto.min(g.repl.read_limit);
         }
-        if duration.is_zero() || upto < ts {
+        (!duration.is_zero()).then_some((upto, duration))
+    }
+
+    /// GR9, when a leader begins to serve.
+    pub(crate) fn inherit_leases(&self, g: &mut Inner) {
+        let upto = g.repl.lease_limit;
+        if upto > g.repl.read_limit && !bank::has("successor-ignores-global-leases") {
+            // A clock that is far behind makes the wait no longer. The writes then lie ahead of it.
+            let left_us = upto.micros().saturating_sub(self.clock.physical().micros()).min(us(LIMIT_AHEAD));
+            let until_ns = self.clock.monotonic_ns() + left_us * 1_000;
+            let lease = Lease { incarnation: 0, number: 0, upto, until_ns, is_revoked: true };
+            g.read_leases.out.insert((IndexId::ALL, UNKNOWN_HOLDERS), lease);
+        }
+    }
+
+    pub(super) fn grant_lease(&self, g: &mut Inner, to: NodeId, request: &GrantRequest) -> Option<Grant> {
+        let GrantRequest { applied, index, ts, incarnation, .. } = *request;
+        let now_ns = self.clock.monotonic_ns();
+        if index == IndexId::ALL {
+            g.read_leases.global_wanted_until_ns = Some(now_ns + GLOBAL_LEASE.as_nanos() as u64);
+        }
+        if applied < self.count_read(g, index, now_ns)?.written && !bank::has("lease-ignores-the-lag") {
             return None;
         }
+        if g.inflight.values().any(|proposal| proposal.moves_keys) && !bank::has("lease-during-a-split") {
+            return None; // GR7
+        }
+        let terms = if index == IndexId::ALL { self.global_terms(g) } else { self.index_terms(g, now_ns) };
+        let (upto, duration) = terms.filter(|(upto, _)| *upto >= ts)?;
         let Leases { out, last_number, .. } = &mut g.read_leases;
         let lease = out.entry((index, to)).or_insert_with(|| {
             *last_number += 1;
@@ -181,8 +220,8 @@ impl Shard {
         for of in Vec::from_iter(over.map(|(of, _)| *of)) {
             g.end_lease(of, Timestamp::MAX);
         }
-        let is_read = |last_ns| Duration::from_nanos(now_ns - last_ns) <= READ_LEASE_MAX * 2;
-        g.read_leases.unwritten.retain(|_, known| is_read(known.last_read_ns));
+        let unread_for = |known: &Unwritten| Duration::from_nanos(now_ns - known.last_read_ns);
+        g.read_leases.unwritten.retain(|index, known| unread_for(known) <= index.lease_max() * 2);
     }
 
     /// Revokes the leases on chosen indexes. `None`: there are none any more.
@@ -210,7 +249,7 @@ impl Shard {
         let written = || writes.chunk_by(same_index).filter_map(|run| IndexId::of(&run[0].key));
         let Leases { unwritten, out, .. } = &mut g.read_leases;
         let mut leased = Vec::new();
-        for index in written() {
+        for index in [IndexId::ALL].into_iter().chain(written()) {
             unwritten.remove(&index);
             leased.extend(out.range((index, NodeId(0))..=(index, NodeId(u32::MAX))).next().map(|_| index));
         }
@@ -218,6 +257,11 @@ impl Shard {
             return None;
         }
         self.revoke(g, |index| leased.binary_search(&index).is_ok())
+    }
+
+    /// GR9, for a piece that an earlier leader has staged. `None`: it may get its timestamp.
+    pub(crate) fn revoke_global(&self, g: &mut Inner) -> Option<Blocked> {
+        self.revoke(g, |index| index == IndexId::ALL && !bank::has("fix-ignores-global-leases"))
     }
 
     /// GR7. `None`: no lease is out.
