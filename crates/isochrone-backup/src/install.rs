@@ -42,6 +42,7 @@ pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), E
 pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture<'a, Result<(), Error>> {
     Box::pin(async move {
         ctx.begin().await?;
+        ctx.change_cached_rows();
         restored.lock_job(ctx.txn).await?;
         for (key, row) in &restored.rows {
             ctx.txn.put(key.clone(), Some(row.clone())).map_err(kv_error)?;
@@ -75,7 +76,7 @@ async fn whole_database(
         Ok(oid) => check_empty(&ctx.root().of(oid), name).map(|()| oid)?,
         Err(_) => {
             database::check_free(ctx, name)?;
-            let oid = store::new_oid(ctx.store()).await?;
+            let oid = ctx.db.new_oid().await?;
             database::put(ctx, DatabaseDescriptor { oid, name: name.clone() }).map(|()| oid)?
         }
     };

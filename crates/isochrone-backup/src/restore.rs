@@ -280,8 +280,7 @@ impl Attempt {
                     row = codec::encode_table(table).into();
                 }
                 Descriptor::Sequence(sequence) if is_wanted(sequence.owned_by.unwrap_or_default().0) => {
-                    let old =
-                        std::mem::replace(&mut sequence.counter, store::new_oid(self.db.store()).await?);
+                    let old = std::mem::replace(&mut sequence.counter, self.db.new_oid().await?);
                     for key_of in [store::sequence_key, sequences::counters_prefix] {
                         let moved = system.under(key_of(old));
                         restored.rows.extend(moved.map(|(rest, value)| {

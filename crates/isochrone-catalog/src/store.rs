@@ -102,19 +102,19 @@ fn table_id_counter() -> Key {
     [&COUNTER[..], b"table"].concat()
 }
 
-/// A new oid, never given out before.
-pub async fn new_oid(store: &Arc<dyn KvStore>) -> Result<u32, Error> {
-    let n = store.add_counter(oid_counter(), 1).await.map_err(kv_error)?;
+/// The counter of the times that oids were skipped. Since cluster version 4.
+pub fn oid_skips_key() -> Key {
+    [&COUNTER[..], b"skips"].concat()
+}
+
+/// The first of so many new oids.
+pub async fn new_oids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, Error> {
+    let n = store.add_counter(oid_counter(), count.into()).await.map_err(kv_error)?;
     u32::try_from(n)
         .ok()
         .and_then(|n| n.checked_add(FIRST_USER_OID))
-        .filter(|oid| *oid < 1 << 30)
+        .filter(|first| first.saturating_add(count) <= 1 << 30)
         .ok_or_else(|| Error::internal("out of oids"))
-}
-
-/// A new id for a table's keys, never given out before.
-pub async fn new_table_id(store: &Arc<dyn KvStore>) -> Result<u32, Error> {
-    new_table_ids(store, 1).await
 }
 
 /// The keys of the counter of oids, and of the states of all sequences.
@@ -123,10 +123,15 @@ pub fn counters() -> [isochrone_base::KeyRange; 3] {
         .map(|prefix| isochrone_base::KeyRange::prefix(&prefix))
 }
 
-/// None of the first `count` oids is given out from now on.
+/// None of the first `count` oids is taken from now on. Gateways give up those that they have taken when they
+/// next read the catalog.
 pub async fn skip_oids(store: &Arc<dyn KvStore>, count: u64) -> Result<(), Error> {
     let given = store.add_counter(oid_counter(), 0).await.map_err(kv_error)?;
-    store.add_counter(oid_counter(), count.saturating_sub(given)).await.map(drop).map_err(kv_error)
+    store.add_counter(oid_counter(), count.saturating_sub(given)).await.map_err(kv_error)?;
+    if store.has_version(isochrone_base::version::REGIONS) {
+        store.add_counter(oid_skips_key(), 1).await.map_err(kv_error)?;
+    }
+    Ok(())
 }
 
 /// The first of so many new table ids.
@@ -149,14 +154,27 @@ pub async fn table_ids_given(store: &dyn KvStore) -> Result<std::ops::Range<u32>
 /// An id for an index of this table, `at_least` as high as given, never given out before: what a transaction that did
 /// not commit has written under its id, or removes later, must not meet the entries of another index.
 pub async fn new_index_id(store: &Arc<dyn KvStore>, table: u32, at_least: u32) -> Result<u32, Error> {
-    let mut key = [&COUNTER[..], b"index"].concat();
-    key.extend_from_slice(&table.to_be_bytes());
+    let key = index_counter(table);
     let mut id = store.add_counter(key.clone(), 1).await.map_err(kv_error)?;
     if let Some(short) = u64::from(at_least).checked_sub(id).filter(|n| *n > 0) {
         // Ids below come from the table's own count, when it was made. Of those we take now, the last is ours.
         id = store.add_counter(key, short).await.map_err(kv_error)? + short - 1;
     }
     u32::try_from(id).map_err(|_| Error::internal("out of index ids"))
+}
+
+/// The same as part of a transaction, which commits only if nobody else has taken the id. Nothing may be written or
+/// removed under it before that.
+pub async fn claim_index_id(txn: &mut dyn KvTxn, table: u32, at_least: u32) -> Result<u32, Error> {
+    let key = index_counter(table);
+    let row = txn.get(&key, Lock::None).await.map_err(kv_error)?;
+    let id = kv::counter_value(row.as_ref()).map_err(kv_error)?.max(at_least.into());
+    txn.put(key, Some(kv::counter_bytes(id.saturating_add(1)))).map_err(kv_error)?;
+    u32::try_from(id).map_err(|_| Error::internal("out of index ids"))
+}
+
+fn index_counter(table: u32) -> Key {
+    [&COUNTER[..], b"index", &table.to_be_bytes()].concat()
 }
 
 /// The version in its row.

@@ -111,7 +111,7 @@ async fn create(ctx: &mut DdlContext<'_>, name: &str, options: &[DatabaseOption]
             format!("template database \"{template}\" does not exist"),
         ));
     }
-    let oid = store::new_oid(ctx.store()).await?;
+    let oid = ctx.db.new_oid().await?;
     put(ctx, DatabaseDescriptor { oid, name: name.to_owned() })?;
     let owner = given("owner").map_or(Role::Current, |name| Role::Named(name.to_owned()));
     access::first_owner(ctx, oid, Kind::Database, &owner)?;
@@ -269,7 +269,7 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
                     .await?
                     .pop()
                     .unwrap_or((sequence.start, false));
-                sequence.counter = store::new_oid(ctx.store()).await?;
+                sequence.counter = ctx.db.new_oid().await?;
                 if (at, called) != (sequence.start, false) {
                     ctx.db.sequences().set(sequence, at, called).await?;
                 }

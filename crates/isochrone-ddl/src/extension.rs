@@ -5,7 +5,7 @@ use isochrone_catalog::builtin::EXTENSIONS;
 use isochrone_catalog::descriptor::ExtensionDescriptor;
 use isochrone_catalog::extensions::{BuiltInTrigger, function_key};
 use isochrone_catalog::names::no_schema;
-use isochrone_catalog::{oids, store};
+use isochrone_catalog::oids;
 use isochrone_plan::bind::signature::bare_type;
 use isochrone_syntax::ast::{
     CreateExtension, Ddl, DropObjects, ObjectChange, RoutineName, RoutineOption, Statement,
@@ -74,7 +74,7 @@ async fn install(ctx: &mut DdlContext<'_>, name: &str, schema: &str, version: &s
     if name == "earthdistance" {
         Box::pin(create_earth(ctx, schema)).await?;
     }
-    let oid = store::new_oid(ctx.store()).await?;
+    let oid = ctx.db.new_oid().await?;
     let [name, schema, version] = [name, schema, version].map(str::to_owned);
     ctx.put_extension(ExtensionDescriptor { oid, name, schema, version, immutable: Vec::new() })
 }

@@ -120,6 +120,12 @@ pub struct DdlState {
     pub unchanged: Option<Arc<CatalogSnapshot>>,
     /// It holds the catalog lock.
     pub catalog_locked: bool,
+    /// Under that lock: no other transaction has written the version key since this timestamp, if that is known (GW8).
+    pub version_unwritten_since: Option<Timestamp>,
+    /// COMMIT follows the next statement at once, so that may take the catalog lock together with its own locks.
+    pub commits_next: bool,
+    /// It may have changed rows that gateways cache beside the catalog, such as the defaults of settings (DS4, ID1).
+    pub changes_cached_rows: bool,
     /// The lock on the session's own role, which is put off until COMMIT.
     pub own_role: Option<(isochrone_base::Key, isochrone_kv::Lock)>,
     /// The session's temporary schema, as the transaction has it.
@@ -542,7 +548,7 @@ impl DdlContext<'_> {
 
     /// A new id for a table's keys; what is written under it is removed when the transaction does not commit.
     pub async fn fresh_table_id(&mut self) -> Result<u32, Error> {
-        let id = store::new_table_id(self.store()).await?;
+        let id = self.db.new_table_id().await?;
         self.reserve(id);
         self.state.fresh.insert(id);
         self.state.on_rollback.push(Action::ClearTable(id));

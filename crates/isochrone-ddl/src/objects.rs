@@ -15,7 +15,7 @@ use isochrone_catalog::names::no_schema;
 use isochrone_catalog::objects::{Definition, SchemaObject, is_built_in, noun};
 use isochrone_catalog::schemas::SYSTEM;
 use isochrone_catalog::type_names::extension_of;
-use isochrone_catalog::{Names, codec, store};
+use isochrone_catalog::{Names, codec};
 use isochrone_plan::bind::signature::bare_type;
 use isochrone_syntax::ast::{DeclaredType, DropObjects, ObjectChange, ObjectKind, ObjectRef, TypeName};
 use isochrone_syntax::name::Name;
@@ -37,7 +37,7 @@ pub(crate) async fn create(
     if_not_exists: bool,
     definition: Definition,
 ) -> Result<Option<u32>, Error> {
-    let (schema, oid) = (schema_for(ctx, name).await?, store::new_oid(ctx.store()).await?);
+    let (schema, oid) = (schema_for(ctx, name).await?, ctx.db.new_oid().await?);
     match put(ctx, SchemaObject { oid, schema, name: name.name.clone(), definition }) {
         Err(e) if if_not_exists && e.sqlstate == SqlState::DUPLICATE_OBJECT => {
             ctx.notice("42710", format!("{}, skipping", e.message));

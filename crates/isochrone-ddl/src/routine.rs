@@ -16,7 +16,7 @@ use isochrone_catalog::routines::body::{RETURN_PREFIX, STATEMENT_END};
 use isochrone_catalog::routines::{BodyNames, Declared, Mode, Parameter, Routine};
 use isochrone_catalog::schemas::ALIAS;
 use isochrone_catalog::settings::Settings;
-use isochrone_catalog::{Names, codec, store};
+use isochrone_catalog::{Names, codec};
 use isochrone_gateway::defaults::Change;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::Binder;
@@ -102,7 +102,7 @@ pub(crate) async fn oid_for(
     routine.types().try_for_each(|ty| ctx.names().require_type(ty.or(Type::Void)))?;
     match twin(ctx, routine).filter(|_| replace) {
         Some(old) => check_replacement(&*owned(ctx, old.clone())?, routine).map(|()| old.oid),
-        None => store::new_oid(ctx.store()).await,
+        None => ctx.db.new_oid().await,
     }
 }
 

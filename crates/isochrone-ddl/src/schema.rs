@@ -5,7 +5,6 @@ use isochrone_catalog::descriptor::{ExtensionDescriptor, SchemaDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::snapshot::VIRTUAL_SCHEMAS;
-use isochrone_catalog::store;
 use isochrone_syntax::ast::{CreateSchema, Role};
 use isochrone_types::{Error, SessionInfo, SqlState};
 
@@ -48,7 +47,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateSchema) -> R
         other => other?,
     }
     ctx.require_version(version::CATALOG, "CREATE SCHEMA")?;
-    let oid = store::new_oid(ctx.store()).await?;
+    let oid = ctx.db.new_oid().await?;
     ctx.put_schema(SchemaDescriptor { oid, name: Some(name) })?;
     create.owner.iter().try_for_each(|role| access::first_owner(ctx, oid, Kind::Schema, role))
 }

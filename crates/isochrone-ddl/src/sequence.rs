@@ -5,8 +5,8 @@ use std::num::{IntErrorKind, ParseIntError};
 use isochrone_catalog::bound::{Binding, BoundText};
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::former_key;
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::{former_key, store};
 use isochrone_plan::bind::types::data_type;
 use isochrone_plan::definition::{Site, stored_form};
 use isochrone_syntax::ast::{NewRelation, Persistence, SequenceOption};
@@ -109,7 +109,7 @@ pub(crate) async fn create(
         logged: Some(new.persistence != Persistence::Unlogged),
         ..SequenceChange::plain(options)?
     };
-    let (oid, restart) = (store::new_oid(ctx.store()).await?, options.restart.take());
+    let (oid, restart) = (ctx.db.new_oid().await?, options.restart.take());
     let mut sequence = descriptor(oid, &schema, name, options.ty.unwrap_or(Type::Int8), &options)?;
     if let Some(parts) = options.owned_by {
         sequence.owned_by = owner_of(ctx, parts)?;
@@ -279,7 +279,7 @@ pub(crate) async fn with_new_counter(
     mut sequence: SequenceDescriptor,
     (at, called): (i64, bool),
 ) -> Result<SequenceDescriptor, Error> {
-    sequence.counter = store::new_oid(ctx.store()).await?;
+    sequence.counter = ctx.db.new_oid().await?;
     if (at, called) != (sequence.start, false) {
         ctx.db.sequences().set(&sequence, at, called).await?;
     }

@@ -5,11 +5,11 @@ mod built_in;
 use std::sync::Arc;
 
 use isochrone_base::version::CATALOG;
+use isochrone_catalog::codec;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::links::Link;
 use isochrone_catalog::routines::{Declared, Event, Timing, Trigger};
-use isochrone_catalog::{codec, store};
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::bind::Binder;
 use isochrone_plan::bind::signature;
@@ -104,7 +104,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, create: &CreateTrigger) -> 
     let old = next.triggers.list.extract_if(.., |t| replace && t.name == trigger.name).next();
     old.iter().try_for_each(|old| check_own(&table, old, SqlState::DUPLICATE_OBJECT))?;
     let (oid, comment) =
-        if let Some(old) = old { (old.oid, old.comment) } else { (store::new_oid(ctx.store()).await?, None) };
+        if let Some(old) = old { (old.oid, old.comment) } else { (ctx.db.new_oid().await?, None) };
     let trigger = Trigger { oid, comment, function, ..trigger };
     next.triggers.list.push(trigger.clone());
     put(ctx, next)?;

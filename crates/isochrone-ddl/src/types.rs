@@ -16,7 +16,7 @@ use isochrone_catalog::descriptor::{CheckDescriptor, ColumnDescriptor, TableDesc
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::opclass::default_of;
 use isochrone_catalog::types::{EnumDescriptor, TypeDescriptor, no_type};
-use isochrone_catalog::{Object, codec, store};
+use isochrone_catalog::{Object, codec};
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_plan::bind::types::{resolve_declared, type_from_text};
@@ -198,7 +198,7 @@ async fn new_type(
     ctx.require_version(CATALOG, "a user-defined type")?;
     let schema = schema_for(ctx, name)?;
     loop {
-        let oid = store::new_oid(ctx.store()).await?;
+        let oid = ctx.db.new_oid().await?;
         let ty = nth(oid)?;
         if ctx.names().parts_of(ty).is_none() {
             let parts = Arc::new(TableDescriptor { oid, next_column_id: 1, ..Default::default() });

@@ -15,7 +15,6 @@ use isochrone_base::version::CATALOG;
 use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::links::Link;
-use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind;
@@ -246,8 +245,7 @@ async fn create(
         Err(taken) => return Err(taken),
         Ok(()) => {
             // Nothing is ever written under its table id.
-            let (oid, table_id) =
-                (store::new_oid(ctx.store()).await?, store::new_table_id(ctx.store()).await?);
+            let (oid, table_id) = (ctx.db.new_oid().await?, ctx.db.new_table_id().await?);
             ctx.state.made.insert(oid);
             TableDescriptor {
                 oid,

@@ -17,15 +17,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
+use isochrone_base::sync::{read, write};
+use isochrone_base::version::REGIONS;
 use isochrone_base::{Timestamp, bank};
 use isochrone_catalog::snapshot::CatalogSnapshot;
 use isochrone_catalog::snapshot::delta::Delta;
-use isochrone_catalog::store::{decode_version, load, version_key};
-use isochrone_kv::{self as kv, BoxFuture, Isolation, KvStore, KvTxn, Lock, TxnOptions};
+use isochrone_catalog::store::{decode_version, load, oid_skips_key, version_key};
+use isochrone_kv::{self as kv, BatchRead, BoxFuture, Isolation, KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::catalog_update::updated;
+use crate::defaults::{self, Stored};
 
 /// How long the fence (CAT5) waits for a DDL transaction that is under way, before it makes it fail.
 const FENCE_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -70,6 +73,12 @@ pub struct CatalogCache {
     stamp: AtomicU64,
     /// `current` has all changes up to this timestamp. It changes under that lock.
     complete_upto: AtomicU64,
+    /// They are read with the catalog (DS4). The timestamp is that of the read.
+    defaults: RwLock<(Timestamp, Arc<Stored>)>,
+    /// So is the number of times that oids were skipped (ID1).
+    oid_skips: AtomicU64,
+    /// The next fence commits above this timestamp (GW8).
+    fence_above: AtomicU64,
     /// Invalidations so far.
     invalidations: AtomicU64,
     /// Invalidations before the read of the catalog that `current` came from began.
@@ -94,6 +103,9 @@ impl Default for CatalogCache {
             stamp: AtomicU64::new(snapshot.stamp),
             current: RwLock::new(Arc::new(snapshot)),
             complete_upto: AtomicU64::new(0),
+            defaults: RwLock::default(),
+            oid_skips: AtomicU64::new(0),
+            fence_above: AtomicU64::new(0),
             invalidations: AtomicU64::new(1),
             settled: AtomicU64::new(0),
             losses: AtomicU64::new(1),
@@ -163,17 +175,54 @@ impl CatalogCache {
         self.complete_upto.fetch_max(at.0, Ordering::AcqRel);
     }
 
-    /// Reads what the cached catalog lacks.
+    /// The defaults of settings that were read last.
+    pub(crate) fn defaults(&self) -> Arc<Stored> {
+        read(&self.defaults).1.clone()
+    }
+
+    /// Takes defaults that were read at this timestamp, unless later ones are known.
+    pub(crate) fn keep_defaults(&self, stored: Arc<Stored>, at: Timestamp) {
+        let mut known = write(&self.defaults);
+        let is_kept = known.0 > Timestamp::MIN && bank::has("login-with-outdated-defaults");
+        if known.0 <= at && !is_kept {
+            *known = (at, stored);
+        }
+    }
+
+    /// How often oids had been skipped when the catalog was read.
+    pub(crate) fn oid_skips(&self) -> u64 {
+        self.oid_skips.load(Ordering::Acquire)
+    }
+
+    /// Makes the next fence commit above this timestamp (GW8).
+    pub(crate) fn fence_above(&self, ts: Timestamp) {
+        self.fence_above.fetch_max(ts.0, Ordering::AcqRel);
+    }
+
+    /// Reads the catalog's version and the rows that are cached beside it, in one request. Gives the version.
+    async fn read_beside(&self, txn: &mut dyn KvTxn, follows_catalog: bool) -> Result<u64, Error> {
+        let (keys, ranges) = ([oid_skips_key(), version_key()], Stored::ranges());
+        txn.announce(BatchRead::unlocked(&keys, &ranges, defaults::PAGE)).await;
+        // First, because only the first read can move the snapshot.
+        let version = decode_version(txn.get(&keys[1], Lock::None).await.map_err(kv_error)?.as_ref())?;
+        let skips = txn.get(&keys[0], Lock::None).await.map_err(kv_error)?;
+        self.oid_skips.store(kv::counter_value(skips.as_ref()).map_err(kv_error)?, Ordering::Release);
+        let stored = Stored::read(txn, follows_catalog).await?;
+        self.keep_defaults(Arc::new(stored), txn.read_ts());
+        Ok(version)
+    }
+
+    /// Reads what the cached catalog lacks of this version.
     async fn read_changes(
         &self,
         store: &dyn KvStore,
         txn: &mut dyn KvTxn,
+        version: u64,
     ) -> Result<Arc<CatalogSnapshot>, Error> {
         let (after, cached) = {
             let current = self.current.read().expect("no panic while the lock is held");
             (Timestamp(self.complete_upto.load(Ordering::Acquire)), current.clone())
         };
-        let version = decode_version(txn.get(&version_key(), Lock::None).await.map_err(kv_error)?.as_ref())?;
         // Every committed change raises the version (CAT1), so at the same one all plans stay valid.
         if version <= cached.version {
             return Ok(cached);
@@ -231,7 +280,8 @@ impl CatalogCache {
             let lease = store.schema_lease();
             if lease != Timestamp::MAX && self.fenced.load(Ordering::Acquire) != losses {
                 // The fence must stand behind the lease: only who looks for leases after it will find us.
-                if lease <= store.now() || self.losses() != losses {
+                let (now, above) = (store.now(), Timestamp(self.fence_above.load(Ordering::Acquire)));
+                if lease <= now || now <= above || self.losses() != losses {
                     return Ok(false);
                 }
                 fence(store, FENCE_WAIT_MAX).await?;
@@ -243,10 +293,12 @@ impl CatalogCache {
             let told = self.version_told.load(Ordering::Acquire);
             let options =
                 TxnOptions { isolation: Isolation::RepeatableRead, read_only: true, ..TxnOptions::default() };
+            let follows_catalog = store.has_version(REGIONS);
             let mut txn = store.begin(options);
-            let read = match is_new_lease {
-                true => self.read_all(&mut *txn).await,
-                false => self.read_changes(&**store, &mut *txn).await,
+            let read = match self.read_beside(&mut *txn, follows_catalog).await {
+                Ok(_) if is_new_lease => self.read_all(&mut *txn).await,
+                Ok(version) => self.read_changes(&**store, &mut *txn, version).await,
+                Err(e) => Err(e),
             };
             let snapshot = match read {
                 Ok(snapshot) if snapshot.version >= told => snapshot,

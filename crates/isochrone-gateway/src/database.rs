@@ -16,6 +16,7 @@ use isochrone_catalog::statistics::Statistics;
 use isochrone_catalog::vector_index::VectorCache;
 use isochrone_catalog::{CatalogSnapshot, Names};
 use isochrone_env::Env;
+use isochrone_jobs::Schedule;
 use isochrone_kv::{BoxFuture, KvStore, TxnOptions};
 use isochrone_sched::{Activity, CancelHandle, Processors};
 use isochrone_types::{Error, SqlState};
@@ -43,6 +44,9 @@ pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait of a login for what it needs of other nodes.
 pub(crate) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
+/// How often a member of a cluster looks whether its catalog is stale. That asks no other node.
+const REFRESH: Schedule =
+    Schedule { least: Duration::from_secs(1), busy: Duration::from_secs(1), ..Schedule::STORED };
 
 /// The state that the front ends of one gateway share.
 pub struct Database {
@@ -105,7 +109,7 @@ impl Database {
         db
     }
 
-    fn has_lease(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         self.store.schema_lease() > self.store.now()
     }
 
@@ -241,12 +245,26 @@ impl Database {
                 tasks.spawn(task::boxed(crate::journal::sweeper(&db)));
                 tasks.spawn(task::boxed(crate::dropped::sweeper(&db)));
                 tasks.spawn(task::boxed(crate::cleanup::sweeper(&db)));
-                tasks.spawn(task::boxed(crate::defaults::refresher(&db)));
+                tasks.spawn(task::boxed(db.catalog_refresher()));
                 crate::topics::background_tasks(&db).into_iter().for_each(|task| drop(tasks.spawn(task)));
                 tasks.spawn(task::boxed(keep_sweeping(this, db.timer().clone())));
             }
             // The first task that finds the database gone ends the others.
             while let Some(Err(_)) = tasks.join_next().await {}
+        })
+    }
+
+    /// Reads a stale catalog although no client asks for it. A gateway with a fresh one can do without the meta range.
+    pub fn catalog_refresher(self: &Arc<Database>) -> BoxFuture<'static, ()> {
+        let weak = Arc::downgrade(self);
+        self.jobs().repeat(REFRESH, move || {
+            let db = weak.upgrade()?;
+            Some(Box::pin(async move {
+                if db.store.schema_lease() == Timestamp::MAX {
+                    return Ok(false);
+                }
+                db.settle().await.map(|()| true)
+            }))
         })
     }
 

@@ -6,7 +6,7 @@
 //!       Lock{id, table, mode, until} ───────▶ takes the lock, or queues for it
 //!         ◀──────────────────────── Frozen    (or Waiting: asked again; Lost: the DDL fails)
 //!       works; prolongs the freeze            keeps it until `until`
-//!       version key locked (CAT1); prolongs
+//!       version key locked (CAT1); prolongs (GW8)
 //!       COMMIT with max_ts <= until
 //!       own catalog
 //!       Publish{id, version} ───────────────▶ invalidates its catalog, lets go, reads it
@@ -35,6 +35,8 @@
 //!   GW6  A hold whose outcome is unknown is neither published nor released: its freezes end by themselves (GW2).
 //!   GW7  Every change of the catalog is announced by a hold before it commits, even if it locks no table. So the others
 //!        read the catalog within [`FREEZE_FOR`] if its gateway dies before it has published the change.
+//!   GW8  The confirmation of GW4 is left out if nobody has written the version key since all gateways granted the hold's
+//!        last lock. A gateway that was not asked then, or has let go since, writes its fence above that moment.
 //!
 //! Why that is enough. Transactions of other gateways on the table have ended when Frozen is answered, and the next ones
 //! use a catalog that is read after Publish (GW1) or after the end (GW2). Transactions of a gateway that was waited out
@@ -54,7 +56,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank};
+use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank, task};
+use isochrone_catalog::CatalogSnapshot;
 use isochrone_kv::{self as kv, BoxFuture, Gateway, KvStore};
 use tracing::{debug, warn};
 
@@ -101,26 +104,36 @@ pub async fn tell(
 
 impl Database {
     /// Publish: the catalog is stale from here on, so that nobody uses the old one; reading it now only spares the
-    /// next statement the wait.
+    /// next statement the wait. The answer does not wait for a read that may cross regions.
     async fn published(self: &Arc<Database>, id: TxnId, version: u64) -> Answer {
         let before = self.catalog().current();
         if before.version < version && !bank::has("published-ddl-not-read") {
             self.catalog().expect_version(version);
         }
         self.freezes().let_go(self.locks(), id);
+        if self.spans_regions() {
+            let db = self.clone();
+            drop(task::spawn(async move { db.read_published(&before, version, TELL_WAIT_MAX).await }));
+        } else {
+            self.read_published(&before, version, ANSWER_WAIT).await;
+        }
+        Answer::Done
+    }
+
+    /// Reads the catalog, and forgets the sequences that it has lost since `before`.
+    async fn read_published(&self, before: &CatalogSnapshot, version: u64, wait_max: Duration) {
         tokio::select! {
             biased;
             read = self.settle() => if let Err(e) = read {
                 debug!(error = %e, version, "the catalog was not read when it was told of; the next statement does");
             },
-            () = self.timer().sleep(ANSWER_WAIT) => {}
+            () = self.timer().sleep(wait_max) => {}
         }
         let now = self.catalog().current();
-        let counters = |root: &isochrone_catalog::CatalogSnapshot| -> std::collections::BTreeSet<u32> {
+        let counters = |root: &CatalogSnapshot| -> std::collections::BTreeSet<u32> {
             root.everywhere().flat_map(|c| c.sequences()).map(|s| s.counter).collect()
         };
-        counters(&before).difference(&counters(&now)).for_each(|gone| self.sequences().forget(*gone));
-        Answer::Done
+        counters(before).difference(&counters(&now)).for_each(|gone| self.sequences().forget(*gone));
     }
 
     /// A message of another gateway.
@@ -170,7 +183,8 @@ impl Database {
         self.advisory().lease_lost();
         self.catalog().lease_lost();
         self.sequences().forget_all();
-        self.freezes().thaw_all(self.locks());
+        let last_end = self.freezes().thaw_all(self.locks());
+        self.catalog().fence_above(last_end.minus_micros(FREEZE_FOR.as_micros() as u64));
     }
 }
 
@@ -254,7 +268,14 @@ pub(crate) async fn announce_zones(db: &Arc<Database>) -> bool {
 /// A committed change is told to all; false: not all have heard it yet, and it is told on in the background.
 pub async fn publish(db: &Arc<Database>, id: TxnId, version: u64) -> bool {
     let message = Message::Publish { id, version };
-    if publish_within(db, &message, PUBLISH_ATTEMPTS_MAX, PUBLISH_PAUSE).await {
+    // The commit may have changed rows that are cached beside the catalog (DS4).
+    let read_here = async {
+        if db.catalog().is_stale() {
+            let _or_later = db.timer().timeout(ANSWER_WAIT, db.settle()).await;
+        }
+    };
+    let tell_others = publish_within(db, &message, PUBLISH_ATTEMPTS_MAX, PUBLISH_PAUSE);
+    if futures_util::future::join(tell_others, read_here).await.0 {
         db.catalog().announced.fetch_max(version, Ordering::Relaxed);
         return true;
     }

@@ -21,6 +21,7 @@ pub mod defaults;
 pub mod dropped;
 pub mod etcd;
 pub mod gateways;
+mod ids;
 pub mod journal;
 pub mod kafka_resources;
 pub mod locking;

@@ -1,4 +1,7 @@
 //! What a front end needs of the catalog to admit a client. The protocol checks the credentials.
+//! Roles, verifiers and defaults are all in memory, and as fresh as the catalog (DS4).
+
+use std::time::Duration;
 
 use isochrone_auth::LoginRole;
 use isochrone_auth::password::Verifier;
@@ -14,6 +17,9 @@ use isochrone_types::{Error, SqlState};
 use crate::database::{CONNECT_WAIT_MAX, Database, lost_contact};
 use crate::defaults;
 
+/// How long monitoring waits for the catalog before it does with the last one.
+const MONITORING_WAIT_MAX: Duration = Duration::from_secs(1);
+
 /// What a new session starts with.
 pub struct Login {
     /// The role that logs in.
@@ -23,8 +29,6 @@ pub struct Login {
     /// The defaults of settings, from the weakest to the strongest.
     /// Each has its source, its name and its value.
     pub defaults: Vec<(&'static str, String, String)>,
-    /// Why the defaults may be out of date.
-    pub stale: Option<Error>,
 }
 
 impl Database {
@@ -33,9 +37,9 @@ impl Database {
     pub async fn login(&self, user: &str, database: &str) -> Result<Login, Error> {
         let ready = async {
             self.settle().await?;
-            self.schema.defaults.now(self).await
+            self.defaults().await
         };
-        let (defaults, stale) = tokio::select! {
+        let defaults = tokio::select! {
             biased;
             ready = ready => ready?,
             () = self.timer().sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
@@ -55,8 +59,8 @@ impl Database {
         let (role, all) = (root.roles.at_login(user)?, isochrone_catalog::roles::PUBLIC);
         let from = |source| move |(name, value)| (source, name, value);
         let stored = |source, role, database| root.roles.settings(role, database).map(from(source));
-        let cluster = defaults.cluster.into_iter().map(from("configuration file"));
-        let first = defaults.first_database.into_iter().filter(|_| oid == root.database);
+        let cluster = defaults.cluster.iter().cloned().map(from("configuration file"));
+        let first = defaults.first_database.iter().cloned().filter(|_| oid == root.database);
         let defaults: Vec<_> = cluster
             .chain(stored("global", all, 0))
             .chain(first.map(from("database")))
@@ -64,7 +68,7 @@ impl Database {
             .chain(stored("user", role, 0))
             .chain(stored("database user", role, oid))
             .collect();
-        Ok(Login { role, database, defaults, stale })
+        Ok(Login { role, database, defaults })
     }
 
     /// By the current catalog; 57P03 when that cannot be had.
@@ -96,6 +100,10 @@ impl Database {
     /// Monitoring goes by the catalog that this node saw last.
     pub async fn still_permits(&self, role: u32, monitoring: bool) -> bool {
         if monitoring {
+            // A change that was just announced may still be on its way.
+            if self.catalog().is_stale() && self.has_lease() {
+                let _or_the_last = self.timer().timeout(MONITORING_WAIT_MAX, self.settle()).await;
+            }
             return self.catalog().current().roles.has_privileges_of(role, MONITOR);
         }
         role == SUPERUSER || self.settle().await.is_ok() && self.catalog().current().roles.is_superuser(role)

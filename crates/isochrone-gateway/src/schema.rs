@@ -5,7 +5,7 @@ use isochrone_catalog::call::Interpreter;
 use isochrone_catalog::registry::Registry;
 
 use crate::catalog_cache::CatalogCache;
-use crate::defaults::Defaults;
+use crate::ids::Blocks;
 use crate::new_labels::{NewLabels, Place};
 use crate::past;
 use crate::zones::Policies;
@@ -20,7 +20,7 @@ pub(crate) struct Schema {
     pub lease_changed: Event,
     pub past: past::Cache,
     pub new_labels: NewLabels,
-    pub defaults: Defaults,
+    pub ids: Blocks,
     pub policies: Policies,
 }
 
@@ -30,7 +30,7 @@ impl Schema {
         registry: fn(isochrone_catalog::dialect::Dialect) -> &'static Registry,
         interpreter: &'static dyn Interpreter,
     ) -> Schema {
-        let (catalog, lease_changed, past, new_labels, defaults, policies) = Default::default();
+        let (catalog, lease_changed, past, new_labels, ids, policies) = Default::default();
         Schema {
             name: name.to_string(),
             registry,
@@ -39,7 +39,7 @@ impl Schema {
             lease_changed,
             past,
             new_labels,
-            defaults,
+            ids,
             policies,
         }
     }

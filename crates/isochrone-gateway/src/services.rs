@@ -52,6 +52,11 @@ impl Services {
         &self.store
     }
 
+    /// Whether other nodes of the cluster are in other regions, as far as is known. It is good for speed only.
+    pub fn spans_regions(&self) -> bool {
+        self.store.placement().is_some_and(|placement| placement.spans_regions())
+    }
+
     /// The outside world.
     pub fn env(&self) -> &Env {
         &self.env

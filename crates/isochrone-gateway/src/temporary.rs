@@ -107,7 +107,7 @@ pub struct TemporarySchema {
 impl TemporarySchema {
     /// An empty one in a database.
     pub async fn new(db: &Arc<Database>, database: u32) -> Result<TemporarySchema, Error> {
-        let oid = store::new_oid(db.store()).await?;
+        let oid = db.new_oid().await?;
         let prefix = [&index_prefix(MARKERS, db.store().node().0)[..], &oid.to_be_bytes()].concat();
         db.cleanup.temporary_schemas.lock().insert(oid);
         let guard = Arc::new(Guard { db: Arc::downgrade(db), oid, prefix });

@@ -30,6 +30,8 @@ pub trait Placement: Send + Sync {
     fn known_settings(&self) -> Option<Arc<Settings>>;
     /// The region of this node or of a peer. `None`: it has none, or has not been heard yet.
     fn region_of(&self, node: NodeId) -> Option<String>;
+    /// Whether a peer is known to be in another region than this node.
+    fn spans_regions(&self) -> bool;
     /// Sets all of these values or none, as [`Settings::set`] does. Nodes act on them within seconds.
     fn configure<'a>(
         &'a self,

@@ -163,6 +163,14 @@ pub trait KvTxn: Send {
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
     /// The same for a caller that does not depend on the wait, so that the request may be postponed.
     fn lock_soon<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
+    /// Takes these locks and then the exclusive lock of `key`, and reads that, all in one round and without waiting for a
+    /// holder. It is [`Read::Newest`] for a row that has not changed since the snapshot. `None`: it has, or a lock was
+    /// not free. Some of the first locks may be held then, but not that of `key`, which must not be held before.
+    fn try_lock_all<'a>(
+        &'a mut self,
+        locks: &'a [(Key, Lock)],
+        key: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<Found>, Error>>;
     /// Takes the exclusive lock of a key that no other transaction uses. In the same step it lists the keys
     /// in a range around it that others hold so. Of two such calls, only the later one sees the other. Like
     /// all locks this proves nothing: the list may be incomplete.

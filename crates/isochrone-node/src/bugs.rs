@@ -54,6 +54,7 @@ isochrone_base::bugs! {
     "end-of-lease-not-recorded" [LV10] "a lease that has ended needs its supporters for ever";
     "lease-outlives-recovery" [LV11] "gateways keep their leases when the meta range loses commits";
     "removed-node-keeps-its-lease" [LV11] "DDL waits for the supporters of a removed node";
+    "roster-misses-a-new-lease" [LV13] "a gateway whose lease has just begun is not told of a change";
     "dead-supporters-listed" [LV12] "dead nodes count as gateways while the meta range is out";
     "upgrade-finished-early" [SIM7 SIM4] "a cluster version is raised although some nodes do not speak it";
     "merge-not-flushed" [SIM31] "a merge commits before every replica holds the frozen half durably";

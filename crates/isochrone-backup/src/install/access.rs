@@ -120,7 +120,7 @@ pub(super) async fn roles(
         } else if options.cluster || restored.databases.iter().any(|database| needs_role(database, oid)) {
             let is_taken =
                 here.0.contains_key(&oid) || ctx.txn.peek(&role.key()).await.map_err(kv_error)?.is_some();
-            map.0.insert(oid, if is_taken { store::new_oid(ctx.store()).await? } else { oid });
+            map.0.insert(oid, if is_taken { ctx.db.new_oid().await? } else { oid });
         }
     }
     let mut taken = BTreeSet::from_iter(here.iter().map(|role| role.name.clone()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use isochrone_catalog::collations::Collation;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::rows::index_range;
-use isochrone_catalog::{Names, past_checks, store};
+use isochrone_catalog::{Names, past_checks};
 use isochrone_ddl::DdlContext;
 use isochrone_ddl::bulk::restore;
 use isochrone_ddl::indexes::index_keys;
@@ -95,7 +95,7 @@ impl TableCopy {
         let (old, (schema, name)) = (self.find(then)?, self.to.clone());
         ctx.names().schema_for(&Name { schema: Some(schema.clone()), ..Name::default() })?;
         let mut table = TableDescriptor {
-            oid: store::new_oid(ctx.store()).await?,
+            oid: ctx.db.new_oid().await?,
             schema: schema.clone(),
             foreign_keys: Vec::new(),
             triggers: Default::default(),

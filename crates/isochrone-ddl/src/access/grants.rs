@@ -210,7 +210,7 @@ pub(super) async fn grant(
                     let grants = match defaults(ctx, kind, owner, schema) {
                         Some(grants) => grants,
                         None => Grants {
-                            oid: store::new_oid(ctx.store()).await?,
+                            oid: ctx.db.new_oid().await?,
                             kind,
                             owner,
                             defaults_in: Some(schema),

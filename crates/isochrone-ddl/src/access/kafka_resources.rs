@@ -6,7 +6,6 @@ use isochrone_catalog::names::no_schema;
 use isochrone_catalog::objects::SchemaObject;
 use isochrone_catalog::permissions::denied;
 use isochrone_catalog::roles::SUPERUSER;
-use isochrone_catalog::store;
 use isochrone_catalog::topics::SCHEMA;
 use isochrone_gateway::kafka_resources::{Resources, definition_of, resource_of};
 use isochrone_gateway::topics::{AsTopic, sql_error};
@@ -74,7 +73,7 @@ impl<'a> Named<'a> {
         // Otherwise the object would go to the current role when the statement ends.
         grants::settle(ctx)?;
         let schema = ctx.catalog().schema_oid(SCHEMA).ok_or_else(|| no_schema(SCHEMA))?;
-        let (oid, definition) = (store::new_oid(ctx.store()).await?, definition_of(self.resource));
+        let (oid, definition) = (ctx.db.new_oid().await?, definition_of(self.resource));
         objects::put(ctx, SchemaObject { oid, schema, name: self.name.to_owned(), definition })?;
         let initial = Grants::initial(oid, Kind::Object, owner);
         grants::put(ctx, oid, Some(initial.clone()))?;

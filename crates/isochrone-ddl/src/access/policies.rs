@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
+use isochrone_catalog::codec;
 use isochrone_catalog::descriptor::{Policy, RowSecurity, TableDescriptor, ViewDescriptor, ViewSource};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::roles::PUBLIC;
-use isochrone_catalog::{codec, store};
 use isochrone_plan::definition::{self, Site};
 use isochrone_syntax::ast::{PolicyCommand, PolicyDefinition};
 use isochrone_syntax::name::Name;
@@ -83,7 +83,7 @@ pub(crate) async fn define(ctx: &mut DdlContext<'_>, statement: &PolicyDefinitio
     let (table, conditions) = (owned_table(ctx, &statement.table)?, [&statement.using, &statement.check]);
     let mut policy = match statement.is_new {
         true => Policy {
-            oid: store::new_oid(ctx.store()).await?,
+            oid: ctx.db.new_oid().await?,
             name: statement.name.clone(),
             command: match statement.command {
                 PolicyCommand::All => '*',

@@ -9,11 +9,11 @@ use isochrone_base::version::{GUARDS, POSTGRES_18, ROLE_COMMENTS, SEQUENCES};
 use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::oids::FIRST_USER_OID;
+use isochrone_catalog::roles;
 use isochrone_catalog::roles::{Membership, PUBLIC, RoleDescriptor, SUPERUSER};
 use isochrone_catalog::settings::HISTORICAL_READS;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{codec, etcd};
-use isochrone_catalog::{roles, store};
 use isochrone_gateway::defaults;
 use isochrone_gateway::defaults::Change;
 use isochrone_kv::{Isolation, Lock};
@@ -110,7 +110,7 @@ pub(super) async fn create(
             format!("a cluster can have at most {ROLES_MAX} roles"),
         ));
     }
-    let oid = store::new_oid(ctx.store()).await?;
+    let oid = ctx.db.new_oid().await?;
     put(ctx, oid, Some(RoleDescriptor::new(oid, name)))?;
     if rules == Dialect::Postgres18 && !ctx.names().is_superuser() {
         memberships::grant_to_creator(ctx, oid)?;
@@ -294,7 +294,7 @@ pub(crate) async fn set(
         ctx.require_version(GUARDS, HISTORICAL_READS)?;
     }
     if (oid, database) == (PUBLIC, FIRST_DATABASE) {
-        ctx.keep_overlay();
+        ctx.change_cached_rows();
         ctx.lock_object(&Target::new(Class::Settings, FIRST_DATABASE, 0), Lock::Exclusive).await?;
         if ctx.state.isolation != Isolation::RepeatableRead {
             // What the last holder of the lock has written is no conflict.

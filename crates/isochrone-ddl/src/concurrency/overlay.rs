@@ -3,7 +3,8 @@
 //! A statement changes the overlay first. Then it locks what it has touched ([`Footprint`]) until the end of
 //! its transaction, and looks at the newest committed catalog. If a change there conflicts with its own, it
 //! is undone and runs again, now with those locks. Otherwise the transaction's changes move on top of that
-//! catalog. COMMIT locks the version key (CAT1), does the same once more, and raises the version.
+//! catalog. COMMIT locks the version key (CAT1), does the same once more, and raises the version. A statement
+//! that COMMIT follows at once asks for the version key together with its other locks, if all of them are free.
 //!
 //! Invariants
 //!   OV1  The overlay is a committed catalog with the transaction's changes applied, and no change that was
@@ -16,14 +17,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::Timestamp;
+use isochrone_base::{Key, Timestamp};
 use isochrone_catalog::snapshot::delta::{CLUSTER, Delta, Item};
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_gateway::database::Database;
 use isochrone_gateway::dropped::Retirement;
 use isochrone_gateway::gateways;
 use isochrone_gateway::locks::Mode;
-use isochrone_kv::{BoxFuture, Lock, Savepoint};
+use isochrone_kv::{BatchRead, BoxFuture, Lock, Savepoint};
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_sched::Wait;
 use isochrone_types::store_error::kv_error;
@@ -97,6 +98,7 @@ pub trait Statement: Sync {
 impl DdlContext<'_> {
     /// Runs a statement and locks what it has touched.
     pub async fn execute<S: Statement>(&mut self, statement: &S) -> Result<S::Output, Error> {
+        let commits_next = std::mem::take(&mut self.state.commits_next);
         for _ in 0..ATTEMPTS_MAX {
             self.state.rebase(self.db)?;
             let version = self.state.base.clone().unwrap_or_else(|| self.db.catalog().current()).version;
@@ -110,7 +112,7 @@ impl DdlContext<'_> {
             let footprint = match self.attempt(statement).await {
                 Ok(output) => {
                     let footprint = self.footprint_since(before);
-                    if self.lock_and_validate(&footprint).await? {
+                    if self.lock_and_validate(&footprint, commits_next).await? {
                         return self.state.rebase(self.db).map(|()| output);
                     }
                     footprint
@@ -122,7 +124,8 @@ impl DdlContext<'_> {
             self.state.restore(start.ddl);
             self.notices.truncate(start.notices);
             // The rollback has released the row locks; table locks stay.
-            self.lock_objects(&footprint).await?;
+            let locks = self.object_locks(&footprint);
+            self.lock_objects(&locks).await?;
             self.read_newest_catalog().await?;
         }
         Err(concurrent_change())
@@ -168,7 +171,7 @@ impl DdlContext<'_> {
     }
 
     /// Takes a statement's locks. False if what was committed since the statement began conflicts with it.
-    async fn lock_and_validate(&mut self, footprint: &Footprint) -> Result<bool, Error> {
+    async fn lock_and_validate(&mut self, footprint: &Footprint, commits_next: bool) -> Result<bool, Error> {
         let Some(base) = self.state.base.clone().filter(|_| !footprint.targets.is_empty()) else {
             return Ok(true);
         };
@@ -181,14 +184,31 @@ impl DdlContext<'_> {
                 self.locks.acquire(self.db, relation, mode, self.lock_wait).await?;
             }
         }
-        self.lock_objects(footprint).await?;
-        self.read_newest_catalog().await?;
+        let locks = self.object_locks(footprint);
+        if !(commits_next && self.needs_no_other_lock() && self.try_lock_catalog_after(&locks).await?) {
+            self.lock_objects(&locks).await?;
+            self.read_newest_catalog().await?;
+        }
         let newest = self.db.catalog().current();
         Ok(newest.version == base.version
             || !footprint.conflicts_with(&Footprint::of(self.db, &Delta::between(&base, &newest), &newest)))
     }
 
-    async fn lock_objects(&mut self, footprint: &Footprint) -> Result<(), Error> {
+    /// Whether COMMIT will wait for nothing before the catalog lock. It may close the gates of parents (HI5).
+    fn needs_no_other_lock(&self) -> bool {
+        let (Some(base), Some(overlay)) = (&self.state.base, &self.state.overlay) else { return false };
+        let has_parents =
+            |item: &Option<Item>| matches!(item, Some(Item::Table(t)) if !t.inheritance.parents.is_empty());
+        self.state.own_role.is_none()
+            && !Delta::written(base, overlay).0.iter().any(|c| has_parents(&c.after))
+    }
+
+    /// The row locks that a statement takes now, in their order.
+    fn object_locks(&mut self, footprint: &Footprint) -> Vec<(Key, Lock)> {
+        let mut locks = Vec::new();
+        if !self.locks_objects() {
+            return locks;
+        }
         let committed = self.state.base.clone().unwrap_or_else(|| self.db.catalog().current());
         // Every role may change its own password and settings. That must not delay its administrator.
         let [_, role] = self.query.roles;
@@ -196,10 +216,22 @@ impl DdlContext<'_> {
             (!committed.roles.has(role, "createrole")).then(|| Target::new(Class::Object, CLUSTER, role));
         for (target, &lock) in footprint.targets.iter().filter(|(target, _)| target.is_public(&committed)) {
             if lock == Lock::KeyShare || own.as_ref() != Some(target) {
-                self.lock_object(target, lock).await?;
-            } else if self.locks_objects() {
+                locks.push((target.key(), lock));
+            } else {
                 self.state.own_role = Some((target.key(), lock));
             }
+        }
+        locks
+    }
+
+    /// Those that are free are taken in one round.
+    async fn lock_objects(&mut self, locks: &[(Key, Lock)]) -> Result<(), Error> {
+        if locks.len() > 1 {
+            let (keys, each): (Vec<Key>, Vec<Lock>) = locks.iter().cloned().unzip();
+            self.txn.announce(BatchRead { locks: &each, ..BatchRead::keys(keys, Lock::Exclusive) }).await;
+        }
+        for (key, lock) in locks {
+            self.txn.queue_for(key, *lock).await.map_err(kv_error)?;
         }
         Ok(())
     }
@@ -271,6 +303,12 @@ impl DdlContext<'_> {
     /// Makes the statement count as a change of the catalog, even if it edits no descriptor.
     pub fn keep_overlay(&mut self) {
         self.state.unchanged = None;
+    }
+
+    /// The same for a statement that changes rows which gateways cache beside the catalog (DS4, ID1).
+    pub fn change_cached_rows(&mut self) {
+        self.keep_overlay();
+        self.state.changes_cached_rows = true;
     }
 
     /// DDL1: takes a relation's lock at all gateways. If that finds the relation changed, the statement

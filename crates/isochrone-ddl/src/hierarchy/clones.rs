@@ -6,7 +6,6 @@ use std::sync::Arc;
 use isochrone_catalog::descriptor::{CheckDescriptor, ForeignKeyDescriptor, TableDescriptor};
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::routines::Trigger;
-use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::name::made_name;
@@ -131,7 +130,7 @@ pub(super) async fn hand_down_foreign_key(
             }
             continue;
         }
-        clone.oid = store::new_oid(ctx.store()).await?;
+        clone.oid = ctx.db.new_oid().await?;
         let is_taken = ctx.follows_postgres_18() && child.constraint_names().any(|name| *name == key.name);
         let name = if is_taken { made_name(&key.name, "", "1") } else { key.name.clone() };
         clone.name = constraint_name(&child, None, &name)?;
@@ -181,7 +180,7 @@ pub(super) async fn hand_down_trigger(
             ctx.names().require(table, Kind::Table, "t")?;
         }
         let mut child = Arc::unwrap_or_clone(ctx.lock_table_in(table, Mode::ShareRowExclusive).await?);
-        let oid = store::new_oid(ctx.store()).await?;
+        let oid = ctx.db.new_oid().await?;
         let columns =
             model.columns.iter().map(|id| column_in(&child, &parent, *id)).collect::<Result<_, _>>()?;
         let when = model.when.as_ref().map(|text| ctx.translate(Site::Trigger(&parent), text, &child));

@@ -83,7 +83,13 @@ async fn prepare(
     let table = ctx.lock_table_in(table.oid, mode).await?;
     ctx.state.deferred.refuse("CREATE INDEX", &table, false)?;
     crate::indexes::index_classes::notify(ctx, &table, &index, &name);
-    add(ctx, &table, IndexDescriptor { name, state, ..index }).await.map(Some)
+    let index = IndexDescriptor { name, state, ..index };
+    if state == IndexState::Public {
+        return add(ctx, &table, index).await.map(Some);
+    }
+    // Step 1 writes no entries, so a rollback leaves nothing under the id.
+    let id = store::claim_index_id(ctx.txn, table.oid, table.next_index_id).await?;
+    add_as(ctx, &table, IndexDescriptor { id, ..index }).map(Some)
 }
 
 /// An index on a foreign key changes how parents look for their children, so those who do are waited for (FK4).
@@ -98,11 +104,20 @@ pub(crate) async fn add(
     table: &TableDescriptor,
     index: IndexDescriptor,
 ) -> Result<(Arc<TableDescriptor>, u32), Error> {
-    let mut next = table.clone();
-    let id = store::new_index_id(ctx.store(), table.oid, next.next_index_id).await?;
-    next.next_index_id = id + 1;
-    next.indexes.push(IndexDescriptor { id, ..index });
+    let id = store::new_index_id(ctx.store(), table.oid, table.next_index_id).await?;
     ctx.state.on_rollback.push(Action::ClearIndex(table.table_id, id));
+    add_as(ctx, table, IndexDescriptor { id, ..index })
+}
+
+/// The same for an index that has its id.
+fn add_as(
+    ctx: &mut DdlContext<'_>,
+    table: &TableDescriptor,
+    index: IndexDescriptor,
+) -> Result<(Arc<TableDescriptor>, u32), Error> {
+    let (mut next, id) = (table.clone(), index.id);
+    next.next_index_id = id + 1;
+    next.indexes.push(index);
     ctx.put_table(next)?;
     Ok((ctx.table(table.oid)?, id))
 }

@@ -1,8 +1,8 @@
 //! CREATE CAST.
 
+use isochrone_catalog::builtin;
 use isochrone_catalog::objects::{Cast, Definition, SchemaObject, is_built_in};
 use isochrone_catalog::routines::Declared;
-use isochrone_catalog::{builtin, store};
 use isochrone_plan::bind::signature::{self, bare_type};
 use isochrone_syntax::ast::{CastMethod, CreateCast, DeclaredType, ObjectKind, RoutineName, TypeName};
 use isochrone_types::output::Notice;
@@ -32,8 +32,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateCast) -> 
         return invalid("source data type and target data type are the same");
     }
     let definition = Definition::Cast(Cast { source, target, method, context: statement.context });
-    let cast =
-        SchemaObject { oid: store::new_oid(ctx.store()).await?, schema: 0, name: String::new(), definition };
+    let cast = SchemaObject { oid: ctx.db.new_oid().await?, schema: 0, name: String::new(), definition };
     // The casts of extensions are not listed.
     let is_of_extension = source.extension().is_some() && can_cast(&source, &target, CastContext::Implicit);
     if is_of_extension || is_built_in(ObjectKind::Cast, "", cast.definition.operands()) {

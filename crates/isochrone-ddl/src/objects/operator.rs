@@ -5,7 +5,6 @@ use isochrone_catalog::grants::Kind;
 use isochrone_catalog::objects::{Definition, Operator, SchemaObject, built_in_operator};
 use isochrone_catalog::routines::Declared;
 use isochrone_catalog::schemas::SYSTEM;
-use isochrone_catalog::store;
 use isochrone_syntax::ast::{AttributeValue, Define, DefinedAttribute, ObjectKind, ObjectRef};
 use isochrone_syntax::lexer::Lexer;
 use isochrone_syntax::name::Name;
@@ -37,7 +36,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &Define) -> Resu
         Some(shell) if matches!(shell.definition, Definition::Operator(Operator { function: 0, .. })) => {
             super::require_owner(ctx, &shell).map(|()| shell.oid)?
         }
-        _ => store::new_oid(ctx.store()).await?,
+        _ => ctx.db.new_oid().await?,
     };
     // It may be its own commutator.
     super::put(ctx, object(oid, operator.clone()))?;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use isochrone_base::version::POSTGRES_18;
+use isochrone_catalog::codec;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::names::no_schema;
 use isochrone_catalog::publication::{Identity, Listing, OPERATIONS, Publication, flag};
 use isochrone_catalog::settings::split_path;
-use isochrone_catalog::{codec, store};
 use isochrone_plan::bind::formula::{Formula, Yields};
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{
@@ -51,7 +51,7 @@ pub(crate) async fn run(
     let mut p = match action {
         &Create { all_tables, .. } => Publication {
             name: free_name(ctx, name)?,
-            oid: store::new_oid(ctx.store()).await?,
+            oid: ctx.db.new_oid().await?,
             owner: ctx.role(&Role::Current)?,
             all_tables,
             operations: [true; 4],
@@ -197,7 +197,7 @@ async fn list(
             let mut next = TableDescriptor::clone(&table);
             let was_listed = next.replication.listings.remove(&p.oid).is_some();
             if add {
-                let oid = store::new_oid(ctx.store()).await?;
+                let oid = ctx.db.new_oid().await?;
                 next.replication
                     .listings
                     .insert(p.oid, Listing { oid, ..listing(ctx, &table, columns, filter)? });

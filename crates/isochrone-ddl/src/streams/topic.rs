@@ -7,7 +7,6 @@ use isochrone_catalog::descriptor::{ColumnDescriptor, TableDescriptor, TopicDesc
 use isochrone_catalog::grants::{Kind, bits};
 use isochrone_catalog::publication::flag;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
-use isochrone_catalog::store;
 use isochrone_catalog::topics::{COLUMNS, SCHEMA};
 use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
@@ -139,7 +138,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) ->
         config: Config::parse(&[]).map_err(|why| Error::invalid_parameter(why.0))?,
     };
     configure(&mut topic, &statement.settings, false, true)?;
-    let (oid, table_id) = (store::new_oid(ctx.store()).await?, store::new_table_id(ctx.store()).await?);
+    let (oid, table_id) = (ctx.db.new_oid().await?, ctx.db.new_table_id().await?);
     ctx.state.made.insert(oid);
     ctx.state.on_commit.extend(topic.source.map(|_| Action::FollowTable(oid)));
     let table = TableDescriptor {

@@ -11,7 +11,6 @@ use isochrone_catalog::descriptor::{
     SequenceDescriptor, TableDescriptor,
 };
 use isochrone_catalog::schemas::is_temporary;
-use isochrone_catalog::store;
 use isochrone_kv::BoxFuture;
 use isochrone_plan::bind::check_stored;
 use isochrone_plan::bind::formula::Yields;
@@ -339,7 +338,7 @@ pub(crate) async fn add_row_id(
     let is_apart = ctx.store().has_version(DEFINITION_DETAILS) && table.next_column_id < ROW_ID_COLUMN;
     let id = if is_apart { ROW_ID_COLUMN } else { table.next_column_id };
     table.next_column_id += u32::from(!is_apart);
-    let oid = store::new_oid(ctx.store()).await?;
+    let oid = ctx.db.new_oid().await?;
     ctx.put_sequence(SequenceDescriptor {
         oid,
         counter: oid,
@@ -399,13 +398,8 @@ pub(crate) async fn add_owned_sequence(
         None => ctx.catalog().free_name(&table.schema, &made_name(&table.name, column, "seq"), &[]),
     };
     let at = table.position_of(column).ok_or_else(|| Error::internal("a serial column is missing"))?;
-    let mut sequence = sequence::descriptor(
-        store::new_oid(ctx.store()).await?,
-        &table.schema,
-        &name,
-        table.columns[at].ty,
-        options,
-    )?;
+    let mut sequence =
+        sequence::descriptor(ctx.db.new_oid().await?, &table.schema, &name, table.columns[at].ty, options)?;
     ctx.fit_identity(&mut table.columns[at]);
     let verb = if ctx.table(table.oid).is_ok() { "ALTER" } else { "CREATE" };
     let message = format!(
@@ -590,7 +584,7 @@ async fn create_from_parts(
         return Ok(None);
     }
     ctx.catalog().check_free(&schema, &name)?;
-    let oid = store::new_oid(ctx.store()).await?;
+    let oid = ctx.db.new_oid().await?;
     ctx.state.made.insert(oid);
     let table_id = ctx.fresh_table_id_in(&schema).await?;
 

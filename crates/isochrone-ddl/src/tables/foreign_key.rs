@@ -10,7 +10,6 @@ use isochrone_catalog::descriptor::{
 };
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::rows::BATCH_ROWS;
-use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_plan::writes::periods::ParentSearch;
 use isochrone_plan::writes::references::{Link, Side, alike};
@@ -199,7 +198,7 @@ pub(crate) async fn add(
     }
     let made = made_name(&child.name, &wanted.columns.join("_"), "fkey");
     let key = ForeignKeyDescriptor {
-        oid: store::new_oid(ctx.store()).await?,
+        oid: ctx.db.new_oid().await?,
         name: constraint_name(&child, name.clone(), &made)?,
         parent: parent.oid,
         parent_index,

@@ -11,7 +11,6 @@ use isochrone_base::Key;
 use isochrone_catalog::descriptor::{
     ColumnDescriptor, IndexDescriptor, Partition, Partitions, TableDescriptor,
 };
-use isochrone_catalog::store;
 use isochrone_plan::bind::formula::Yields;
 use isochrone_syntax::ast::ListPartitions;
 use isochrone_types::{Error, SqlState};
@@ -92,7 +91,7 @@ pub(crate) async fn set(
         }
         let oid = match index.partitions.list.iter().find(|old| old.name == *name) {
             Some(old) => old.oid,
-            None => store::new_oid(ctx.store()).await?,
+            None => ctx.db.new_oid().await?,
         };
         list.push(Partition { oid, name: name.clone(), values });
     }

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 
 use isochrone_base::version::{CATALOG, CONCURRENCY};
+use isochrone_catalog::codec;
 use isochrone_catalog::snapshot::delta::{Delta, Item};
 use isochrone_catalog::types::EnumDescriptor;
-use isochrone_catalog::{codec, store};
 use isochrone_gateway::gateways;
 use isochrone_gateway::new_labels::{NEW_LABELS_MAX, Place};
 use isochrone_syntax::IDENTIFIER_BYTES_MAX;
@@ -75,7 +75,7 @@ async fn add(ctx: &mut DdlContext<'_>, labels: &mut Vec<Label>, at: usize, label
             format!("the enum has no place left for label \"{name}\""),
         ));
     }
-    labels.insert(at, Label { oid: store::new_oid(ctx.store()).await?, order, name });
+    labels.insert(at, Label { oid: ctx.db.new_oid().await?, order, name });
     Ok(())
 }
 
@@ -83,7 +83,7 @@ async fn add(ctx: &mut DdlContext<'_>, labels: &mut Vec<Label>, at: usize, label
 pub(crate) async fn create(ctx: &mut DdlContext<'_>, name: &Name, given: &[String]) -> Result<(), Error> {
     ctx.require_version(CATALOG, "CREATE TYPE")?;
     let (schema, mut labels) = (schema_for(ctx, name)?, Vec::new());
-    let oid = ENUM_OIDS.step_by(2).nth(store::new_oid(ctx.store()).await? as usize);
+    let oid = ENUM_OIDS.step_by(2).nth(ctx.db.new_oid().await? as usize);
     let oid = oid.ok_or_else(|| Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "no oid is left for a type"))?;
     for (at, label) in given.iter().enumerate() {
         add(ctx, &mut labels, at, label).await?;

@@ -8,7 +8,7 @@
 use isochrone_base::{Bytes, Key, KeyRange, keyspace, version};
 use isochrone_catalog::dialect;
 use isochrone_catalog::settings::Settings;
-use isochrone_kv::{KvStore, KvTxn, TxnOptions};
+use isochrone_kv::{KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, upgrade};
 
@@ -42,9 +42,13 @@ fn encode(store: &dyn KvStore, source: u8, name: &str, value: &str) -> Result<By
     Ok([&[source], settings.get(name)?.as_bytes()].concat().into())
 }
 
-/// The names and values of those that are set. Every login waits for this, so it is one request.
+pub(super) fn range() -> KeyRange {
+    KeyRange::prefix(&key(""))
+}
+
+/// The names and values of those that are set.
 pub(super) async fn read(txn: &mut dyn KvTxn) -> Result<Vec<(String, String)>, Error> {
-    let page = txn.scan(&KeyRange::prefix(&key("")), super::PAGE).await.map_err(kv_error)?;
+    let page = txn.scan(&range(), super::PAGE).await.map_err(kv_error)?;
     let row_of = |name| page.rows.iter().find(|(own, _)| *own == key(name)).map(|(_, row)| (name, row));
     NAMES.into_iter().filter_map(row_of).map(|(name, row)| Ok((name.to_owned(), decode(row)?.1))).collect()
 }
@@ -54,21 +58,39 @@ impl Services {
     pub async fn cluster_defaults(&self) -> Result<Vec<(String, String)>, Error> {
         read(&mut *self.store().begin(TxnOptions { read_only: true, ..TxnOptions::default() })).await
     }
+}
 
-    /// SET CLUSTER SETTING, or RESET for `None`. Sessions that begin afterwards have the value.
-    pub async fn set_cluster_default(&self, name: &str, value: Option<&str>) -> Result<(), Error> {
-        let row = value.map(|value| encode(&**self.store(), BY_SQL, name, value)).transpose()?;
-        isochrone_jobs::state::update(&**self.store(), &key(name), |_| Ok(row.clone())).await
+/// A new row for one of them.
+pub struct Change {
+    key: Key,
+    row: Option<Bytes>,
+}
+
+impl Change {
+    /// SET CLUSTER SETTING, or RESET for `None`.
+    pub fn by_sql(store: &dyn KvStore, name: &str, value: Option<&str>) -> Result<Change, Error> {
+        Ok(Change { key: key(name), row: value.map(|value| encode(store, BY_SQL, name, value)).transpose()? })
     }
 
-    /// Applies a flag, unless SQL has set the value (DS3). Returns the value that holds now.
-    pub async fn offer_cluster_default(&self, name: &str, value: &str) -> Result<Option<String>, Error> {
-        let row = encode(&**self.store(), BY_FLAG, name, value)?;
-        let change = |old: Option<Bytes>| match old.as_deref().map(decode).transpose()? {
-            Some((BY_SQL, _)) => Ok(old),
-            _ => Ok(Some(row.clone())),
-        };
-        isochrone_jobs::state::update(&**self.store(), &key(name), change).await?;
-        Ok(self.cluster_defaults().await?.into_iter().find(|set| set.0 == name).map(|set| set.1))
+    /// A flag. `None`: it would change nothing.
+    pub async fn by_flag(store: &dyn KvStore, name: &str, value: &str) -> Result<Option<Change>, Error> {
+        let change = Change { key: key(name), row: Some(encode(store, BY_FLAG, name, value)?) };
+        let old = isochrone_jobs::state::get(store, &change.key).await?;
+        Ok((old != change.row && !change.yields_to(old.as_ref())).then_some(change))
+    }
+
+    /// DS3.
+    fn yields_to(&self, old: Option<&Bytes>) -> bool {
+        let source = |row: Option<&Bytes>| row.and_then(|row| row.first().copied());
+        source(self.row.as_ref()) == Some(BY_FLAG) && source(old) == Some(BY_SQL)
+    }
+
+    /// Writes it in a transaction that changes the catalog (DS4).
+    pub async fn write(&self, txn: &mut dyn KvTxn) -> Result<(), Error> {
+        let old = txn.get_newest(&self.key, Lock::Exclusive).await.map_err(kv_error)?;
+        if self.yields_to(old.as_ref()) {
+            return Ok(());
+        }
+        txn.put(self.key.clone(), self.row.clone()).map_err(kv_error)
     }
 }

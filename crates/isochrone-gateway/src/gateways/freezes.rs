@@ -57,10 +57,12 @@ impl Freezes {
         }
     }
 
-    /// Ends all freezes, after the catalog was invalidated.
-    pub(super) fn thaw_all(&self, table: &TableLocks) {
+    /// Ends all freezes, after the catalog was invalidated. Gives the latest end that they had.
+    pub(super) fn thaw_all(&self, table: &TableLocks) -> Timestamp {
         let freezes = std::mem::take(&mut self.lock().freezes);
+        let last_end = freezes.values().map(|freeze| freeze.until).max().unwrap_or(Timestamp::MIN);
         freezes.into_values().for_each(|mut freeze| freeze.truncate(table, 0));
+        last_end
     }
 
     /// The tables that other gateways have locked here, or wait for, by oid.

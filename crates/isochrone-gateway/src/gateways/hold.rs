@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use isochrone_base::version::CONCURRENCY;
-use isochrone_base::{NodeId, Timestamp, TxnId};
+use isochrone_base::version::{CONCURRENCY, REGIONS};
+use isochrone_base::{NodeId, Timestamp, TxnId, bank};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 use tokio::task::{JoinHandle, JoinSet};
@@ -27,6 +27,8 @@ struct HoldState {
     step: LockStep,
     /// All other gateways keep the locks until then.
     until: Timestamp,
+    /// All gateways have granted the last lock, and confirmed the others, in a round that began then.
+    granted: Timestamp,
     /// Why the transaction may not commit any more.
     broken: Option<Error>,
 }
@@ -169,7 +171,13 @@ impl Hold {
             id: store.begin(Default::default()).id(),
             since: store.now(),
             by_numbers: !store.has_version(CONCURRENCY),
-            state: Mutex::new(HoldState { numbers: Vec::new(), step, until: Timestamp::MIN, broken: None }),
+            state: Mutex::new(HoldState {
+                numbers: Vec::new(),
+                step,
+                until: Timestamp::MIN,
+                granted: Timestamp::MIN,
+                broken: None,
+            }),
         });
         Hold { prolonger: tokio::spawn(prolong(shared.clone())), shared, over: false }
     }
@@ -178,7 +186,12 @@ impl Hold {
     pub(crate) async fn ask(&self, request: &Request, take: bool, wait_max: Duration) -> Result<bool, Error> {
         self.check()?;
         self.shared.lock().advance(Some(*request), take);
-        self.shared.tell_step(wait_max).await
+        let began = self.shared.db.store().now();
+        let is_free = self.shared.tell_step(wait_max).await?;
+        if is_free && take {
+            self.shared.lock().granted = began;
+        }
+        Ok(is_free)
     }
 
     /// The last request was granted everywhere.
@@ -227,6 +240,22 @@ impl Hold {
         self.check()?;
         self.shared.prolong().await?;
         Ok(self.shared.lock().until)
+    }
+
+    /// [`Hold::seal`] for a transaction that commits only if nobody else has written the version key since this
+    /// timestamp. It may have to ask nobody (GW8).
+    pub(crate) async fn seal_since(&self, unwritten_since: Timestamp) -> Result<Timestamp, Error> {
+        let store = self.shared.db.store();
+        let (granted, until) = {
+            let state = self.shared.lock();
+            (state.granted, state.until)
+        };
+        let is_confirmed = unwritten_since <= granted || bank::has("seal-skipped-after-a-fence");
+        // The other half is left for the commit.
+        if is_confirmed && until > after(store.now(), FREEZE_FOR / 2) && store.has_version(REGIONS) {
+            return self.check().map(|()| until);
+        }
+        self.seal().await
     }
 
     /// It is not released: everybody was told of the COMMIT, or its outcome is unknown (GW6).

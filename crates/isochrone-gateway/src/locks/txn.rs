@@ -76,10 +76,15 @@ impl TxnLocks {
     }
 
     /// Before a change of the catalog commits: makes the other gateways expect it (GW7). Gives the highest
-    /// timestamp at which it may commit (GW2).
-    pub async fn seal_change(&mut self, db: &Arc<Database>) -> Result<Timestamp, Error> {
+    /// timestamp at which it may commit (GW2). It commits only if no other transaction has written the version
+    /// key since `unwritten_since`, where that is known.
+    pub async fn seal_change(
+        &mut self,
+        db: &Arc<Database>,
+        unwritten_since: Option<Timestamp>,
+    ) -> Result<Timestamp, Error> {
         if let Some(hold) = &self.hold {
-            return hold.seal().await;
+            return hold.seal_since(unwritten_since.unwrap_or(Timestamp::MAX)).await;
         }
         // Without locks, nothing is unsafe if they have not heard it.
         let sealed = self.hold.insert(Hold::new(db)).seal().await;

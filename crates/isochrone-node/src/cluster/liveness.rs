@@ -28,6 +28,7 @@
 //! Statements wait, then fail (57P03). A new lease needs the system keys.
 
 mod lease;
+mod roster;
 pub(super) mod support;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,7 @@ use isochrone_net::{BoxFuture, CallError, Lane, Network};
 use isochrone_txn::retry::retry;
 
 use self::lease::Lease;
+use self::roster::{Attempt, Roster};
 use self::support::{Promises, Support};
 use super::Cluster;
 use super::message::{Kind, Message};
@@ -153,6 +155,8 @@ pub struct Liveness {
     changing: tokio::sync::Mutex<()>,
     /// What was read last, for who can do with something old.
     known: Mutex<Vec<NodeRecord>>,
+    /// Whom [`Liveness::tell`] has reached last.
+    roster: Mutex<Option<Roster>>,
 }
 
 impl Liveness {
@@ -182,6 +186,7 @@ impl Liveness {
             draining: AtomicBool::new(false),
             changing: tokio::sync::Mutex::new(()),
             known: Mutex::new(Vec::new()),
+            roster: Mutex::default(),
         }
     }
 
@@ -348,6 +353,7 @@ impl Liveness {
             let next =
                 self.record(epoch, after(at, LEASE).max(before), before, Support(cluster).candidates());
             txn.put(key, Some(next.encode().into()))?;
+            roster::note_begin(&mut *txn, self.node).await?;
             let committed = txn.commit().await?;
             Ok::<_, Error>((next, committed))
         });
@@ -492,7 +498,15 @@ impl Liveness {
         let payload = Kind::Gateway.wrap(&message);
         let mut answers: BTreeMap<NodeId, Result<Bytes, String>> = BTreeMap::new();
         let mut awaited = Vec::new();
+        let mut begins = None;
         let told = async {
+            match self.tell_roster(&payload).await? {
+                Attempt::Told(all) => {
+                    answers.extend(all.into_iter().map(|(node, answer)| (node, Ok(answer))));
+                    return Ok(());
+                }
+                Attempt::Failed(read) => begins = read,
+            }
             loop {
                 let (now, records) = self.records().await?;
                 let silent: Vec<NodeId> = records
@@ -537,6 +551,9 @@ impl Liveness {
                 awaited.retain(|node| !answers.contains_key(node));
                 return Err(Error::Unavailable(unanswered(&awaited, wait_max)));
             }
+        }
+        if let Some(begins) = begins {
+            *lock(&self.roster) = Some(Roster { begins, nodes: answers.keys().copied().collect() });
         }
         Ok(answers.into_iter().collect())
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, NodeId, ShardId, Timestamp, keyspace};
-use isochrone_gateway::defaults;
 use isochrone_kv::KvStore;
 use isochrone_node::Node;
 use isochrone_node::cluster::liveness::{LEASE, NodeRecord};
@@ -145,7 +144,7 @@ fn serve_through(stage: &mut Stage, fault: impl FnOnce(&mut Stage)) -> Result<()
     let (gateways, before) = ([READER, SUPPORTER, HOLDER], epochs(stage));
     for id in gateways {
         let gateway = stage.fleet.life(id).ok_or("a node is down")?.gateway()?;
-        stage.spawn(id, |_| defaults::refresher(gateway.database.database()));
+        stage.spawn(id, |_| gateway.database.catalog_refresher());
     }
     sessions::run(stage, "SIM8", &[WORK; 3])?;
     fault(stage);
@@ -161,29 +160,15 @@ fn serve_through(stage: &mut Stage, fault: impl FnOnce(&mut Stage)) -> Result<()
     require(epochs(stage) == before, "LV9: another lease has begun")
 }
 
-/// Whether a login at [`HOLDER`] is warned that its defaults may be out of date.
-fn is_login_warned(stage: &mut Stage) -> Result<bool, String> {
-    let gateway = stage.fleet.life(HOLDER).ok_or("a node is down")?.gateway()?;
-    let database = gateway.database.database().clone();
-    let login =
-        stage.play(HOLDER, "a login", |_| async move { database.login("root", "isochrone").await })?;
-    Ok(login.map_err(|e| e.to_string())?.stale.is_some())
-}
-
-/// No node applies the meta range's entries for a minute. Afterwards the same leases are renewed again, and
-/// logins read the defaults again (DS1).
+/// No node applies the meta range's entries for a minute. Afterwards the same leases are renewed again.
 pub fn meta_range_stalls(seed: u64) -> Result<(), String> {
     let mut stage = three_nodes(seed)?;
     let before = epochs(&stage);
     serve_through(&mut stage, |stage| hold_meta(stage))?;
-    require(is_login_warned(&mut stage)?, "DS1: a login uses old defaults without a warning")?;
     stage.up().into_iter().for_each(|id| stage.world.holds.release(id, Hold::Jobs(META)));
     stage.until(SET_UP_MAX, "all leases are renewed", |stage| {
         stage.up().into_iter().all(|id| node(stage, id).cluster.liveness.is_renewed())
     })?;
-    // Before the DDL, which makes logins read the defaults in any case.
-    stage.wait(5 * SECOND)?;
-    require(!is_login_warned(&mut stage)?, "DS1: logins still use the defaults from before the stall")?;
     sessions::run(&mut stage, "LV9", &[&[(0, "DROP TABLE u", "0")]])?;
     require(epochs(&stage) == before, "LV9: the return of the meta range has ended a lease")
 }
@@ -327,7 +312,7 @@ pub fn supporters_die_later(seed: u64) -> Result<(), String> {
     require(is_over(&mut stage, HOLDER)?, "LV10: a lease that has ended still needs its supporters")
 }
 
-/// A default changes just before the meta range stalls. A gateway that has not read it admits nobody (DS4).
+/// A default changes just before the meta range stalls. Sessions begin with it at every gateway (DS4).
 pub fn login_after_a_new_default(seed: u64) -> Result<(), String> {
     let mut stage = three_nodes(seed)?;
     sessions::run(&mut stage, "SIM8", &[WORK; 3])?;
@@ -338,7 +323,6 @@ pub fn login_after_a_new_default(seed: u64) -> Result<(), String> {
     )?;
     hold_meta(&stage);
     stage.wait(2 * LEASE)?;
-    let session = sessions::start(&stage, HOLDER, &[])?;
-    stage.until(SET_UP_MAX, "the login ends", |_| session.is_done())?;
-    require(session.take().expect("it is done").is_err(), "DS4: a session begins with outdated defaults")
+    let check: Timetable = &[(0, "SELECT 1 WHERE current_setting('statement_timeout') = '1h'", "1")];
+    sessions::run(&mut stage, "DS4", &[check; 3])
 }

@@ -6,7 +6,10 @@
 pub mod costs;
 pub mod global;
 pub mod non_voters;
+pub mod logins;
+pub mod outages;
 pub mod residency;
+pub mod schema_changes;
 pub mod zones;
 
 use std::sync::Arc;

@@ -54,6 +54,11 @@ impl Client {
         Ok(client)
     }
 
+    /// A connection whose session is open already.
+    pub(crate) fn of(session: Session) -> Client {
+        Client(session)
+    }
+
     /// Runs a statement; integers only as parameters. A COMMIT that rolled back is an error, as drivers make
     /// it one.
     pub(crate) async fn run(&mut self, sql: &str, params: &[i64]) -> Result<Vec<Vec<Datum>>, Error> {

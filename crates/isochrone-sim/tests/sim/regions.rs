@@ -1,6 +1,7 @@
 //! Clusters over three regions.
 
 use isochrone_sim::script::regions::{costs, residency, zones};
+mod alone;
 
 #[test]
 fn plain_reads_and_writes_stay_in_their_region() {

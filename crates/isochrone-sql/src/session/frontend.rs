@@ -3,12 +3,15 @@
 use std::sync::{Arc, Weak};
 
 use isochrone_backup::{BackupOptions, Backups, OpenSession};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_changes::publisher::Dial;
 use isochrone_ddl::indexes::vector_index::VectorMaintenance;
 use isochrone_env::Env;
 use isochrone_gateway::database::Database;
+use isochrone_gateway::defaults::cluster;
 use isochrone_gateway::login::Login;
 use isochrone_kv::{BoxFuture, KvStore};
+use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
@@ -16,6 +19,7 @@ use super::context::SessionContext;
 use super::ddl::migration::Migration;
 use super::ddl::online_index::IndexBuilds;
 use super::ddl::online_rewrite::Rewrites;
+use super::ddl::{Job, ddl_step};
 use super::plan::cache::PlanCache;
 use super::report::logging::ReportLimit;
 use crate::change_topics::ChangeTopics;
@@ -154,7 +158,7 @@ impl Frontend {
         database: &'a str,
     ) -> BoxFuture<'a, Result<Session, Error>> {
         Box::pin(async move {
-            let Login { role, database, defaults, stale } = self.db.login(user, database).await?;
+            let Login { role, database, defaults } = self.db.login(user, database).await?;
             let (ctx, settings) = SessionContext::open(self.clone(), user, role, database)?;
             let mut session = Session::new(ctx, settings, user);
             session.settings.changed(&session.txn);
@@ -164,17 +168,32 @@ impl Frontend {
                     tracing::warn!(name, value, %error, "a default of the database is not used");
                 }
             }
-            if let Some(e) = stale {
-                session.warn(
-                    SqlState::WARNING,
-                    &format!(
-                        "the defaults of the database could not be read, those read last are used: {}",
-                        e.message
-                    ),
-                );
-            }
             Ok(session)
         })
+    }
+
+    /// Commits a default of the cluster as a change of the catalog, in a session of its own. Gives its warnings.
+    pub(crate) fn change_cluster_default<'a>(
+        self: &'a Arc<Frontend>,
+        change: &'a cluster::Change,
+    ) -> BoxFuture<'a, Result<Vec<Notice>, Error>> {
+        Box::pin(async move {
+            let mut session = self.own_session(FIRST_DATABASE).await?;
+            ddl_step(&mut session, Job::ClusterDefault(change)).await?;
+            Ok(session.take_notices())
+        })
+    }
+
+    /// Applies a flag, unless SQL has set the value (DS3). Returns the value that holds now.
+    pub async fn offer_cluster_default(
+        self: &Arc<Frontend>,
+        name: &str,
+        value: &str,
+    ) -> Result<Option<String>, Error> {
+        if let Some(change) = cluster::Change::by_flag(&**self.db.store(), name, value).await? {
+            self.change_cluster_default(&change).await?;
+        }
+        Ok(self.db.cluster_defaults().await?.into_iter().find(|set| set.0 == name).map(|set| set.1))
     }
 
     /// A superuser's session for a job, on which the defaults of the database's owner have no bearing.

@@ -16,7 +16,6 @@ use std::time::Duration;
 use isochrone_base::{Key, Timestamp, version};
 use isochrone_catalog::Names;
 use isochrone_catalog::publication::flag;
-use isochrone_catalog::store::new_oid;
 use isochrone_changes::plugin::{Options, is_only_local};
 use isochrone_changes::publisher::Publisher;
 use isochrone_gateway::database::Database;
@@ -67,7 +66,7 @@ pub(crate) async fn define(frontend: &Arc<Frontend>, names: &Names, d: &Definiti
         (Some(_), true) => return Err(exists()),
         (None, false) => return Err(missing(&d.name)),
         (None, true) => {
-            let (oid, name) = (new_oid(db.store()).await?, d.name.clone());
+            let (oid, name) = (Database::shared(names).new_oid().await?, d.name.clone());
             Subscription {
                 oid,
                 database,

@@ -20,7 +20,8 @@
 
 use std::time::Duration;
 
-use isochrone_base::{KeyRange, Timestamp, bank, version};
+use futures_util::future::join;
+use isochrone_base::{Key, KeyRange, Timestamp, bank, version};
 use isochrone_kv::{Claim, Conflict, Error, Found, Isolation, Lock, Validate};
 use isochrone_shard::api::{LockIf, LockMode, ReadAs, ReadSpan, Seen};
 
@@ -246,6 +247,39 @@ impl Txn {
         }
         self.snapshot.before_answer(&self.cx, row.newest()).await?;
         Ok(row.found())
+    }
+
+    /// See [`isochrone_kv::KvTxn::try_lock_all`]. The read need not follow the lock, because it is one of the snapshot (LA2).
+    pub(super) async fn lock_all_and_read(
+        &mut self,
+        first: &[(Key, Lock)],
+        key: &[u8],
+    ) -> Result<Option<Found>, Error> {
+        if self.sharing.is_open() || self.writes.get(key)?.is_some() {
+            return Ok(None);
+        }
+        let (cx, locks, ts) = (&self.cx, &mut self.locks, self.snapshot.ts());
+        let all = first.iter().cloned().chain([(key.to_vec(), Lock::Exclusive)]);
+        let all = Vec::from_iter(all.filter_map(|(key, lock)| Some((key, mode_of(cx, lock)?))));
+        locks.announce(cx, all.iter().cloned());
+        let lock_all = async {
+            for (key, mode) in &all {
+                if !locks.lock_announced(cx, ts, key, *mode).await {
+                    return Err(());
+                }
+            }
+            Ok(())
+        };
+        let read = async { cx.coordinator.client.get(ReadAs::exactly(cx.id, ts), key).await };
+        let (Ok(()), Ok(seen)) = join(lock_all, read).await else {
+            self.locks.announce(&self.cx, std::iter::empty());
+            self.locks.release(&self.cx, key);
+            return Ok(None);
+        };
+        let row = self.row_of_snapshot(seen);
+        self.locks.note_read(&mut self.reads, key, row.at);
+        self.snapshot.before_answer(&self.cx, row.newest()).await?;
+        Ok(Some(row.found()))
     }
 
     /// X10.

@@ -317,6 +317,17 @@ impl KvTxn for Txn {
         self.lock_without_read(key, lock, true)
     }
 
+    fn try_lock_all<'a>(
+        &'a mut self,
+        locks: &'a [(Key, Lock)],
+        key: &'a [u8],
+    ) -> BoxFuture<'a, Result<Option<Found>, Error>> {
+        Box::pin(async move {
+            self.start_on_key(true).await?;
+            self.lock_all_and_read(locks, key).await.map_err(|e| self.fail(e))
+        })
+    }
+
     fn lock_and_list<'a>(
         &'a mut self,
         key: &'a [u8],

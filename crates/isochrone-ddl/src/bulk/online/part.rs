@@ -6,7 +6,6 @@ use std::sync::Arc;
 use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
-use isochrone_catalog::store;
 use isochrone_gateway::cleanup::Reservation;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::{Datum, Error};
@@ -43,7 +42,7 @@ impl Part {
         new: &TableDescriptor,
         conversion: Conversion,
     ) -> Result<Part, Error> {
-        let table_id = store::new_table_id(ctx.store()).await?;
+        let table_id = ctx.db.new_table_id().await?;
         let (new, catalog) =
             (Arc::new(TableDescriptor { table_id, ..new.clone() }), ctx.query.view(ctx.names()));
         let loader = Loader::new(ctx.store(), &new, Target::Fresh { empty: true }, &catalog, ctx.settings)?;

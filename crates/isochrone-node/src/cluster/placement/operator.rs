@@ -249,6 +249,12 @@ impl Placement for Cluster {
         self.mesh.region_of(node)
     }
 
+    fn spans_regions(&self) -> bool {
+        let own = self.mesh.region_of(self.identity.node);
+        let is_far = |node: &NodeId| self.mesh.region_of(*node).is_some_and(|theirs| Some(theirs) != own);
+        self.peers().keys().any(is_far)
+    }
+
     fn configure<'a>(
         &'a self,
         target: Target,

@@ -219,7 +219,9 @@ pub(crate) async fn run(
         }
         _ if !store.has_version(version::PLACEMENT) => return Err(upgrade::refusal("placement")),
         SetClusterSetting(name, value) if cluster::NAMES.contains(&&**name) => {
-            session.ctx.db.set_cluster_default(name, value.as_deref()).await?;
+            let change = cluster::Change::by_sql(&*store, name, value.as_deref())?;
+            let warnings = session.ctx.frontend.change_cluster_default(&change).await?;
+            warnings.into_iter().for_each(|warning| session.reporter.notices.push(warning));
             "SET CLUSTER SETTING"
         }
         SetClusterSetting(name, value) => {

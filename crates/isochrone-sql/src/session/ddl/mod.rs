@@ -21,6 +21,7 @@ use isochrone_ddl::bulk::online::{self, Attempt, Shadow};
 use isochrone_ddl::evaluator::Internal;
 use isochrone_ddl::temporary::on_commit;
 use isochrone_ddl::{DdlContext, IndexStart, OnlineIndex, Statement as _, routine, view};
+use isochrone_gateway::defaults::cluster;
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{
     AlterRelation, CreateIndex, CreateTableAs, DatabaseAction, Ddl, DetachMode, RelationAction,
@@ -113,6 +114,8 @@ pub(crate) async fn define(
                 Ddl::Publication(..) => drop(session.consumer()?),
                 _ => {}
             }
+            let commits_next = session.is_alone(last);
+            session.transaction().ddl.commits_next = commits_next;
             with_ddl(session, job).await?;
         }
     }
@@ -187,6 +190,7 @@ pub(crate) fn ddl_step<'a>(session: &'a mut Session, job: Job<'a>) -> BoxFuture<
     Box::pin(async move {
         let mut attempt = 0;
         loop {
+            session.transaction().ddl.commits_next = true;
             let result = with_ddl(session, job.clone()).await;
             let result = match result {
                 Ok(value) => session.commit().await.map(|_| value),
@@ -225,6 +229,7 @@ pub(crate) enum Job<'a> {
     Migrate(u32),
     Restore(&'a isochrone_backup::Restored),
     Rewind(&'a isochrone_backup::Rewind),
+    ClusterDefault(&'a cluster::Change),
     BeforeCommit,
     RaiseVersion,
     BeforeLock(&'a Name),
@@ -281,6 +286,7 @@ impl<'a> Job<'a> {
             Job::BeforeCommit | Job::RaiseVersion => "COMMIT",
             Job::RowEstimate(..) => "ANALYZE",
             Job::Migrate(_) => "ALTER",
+            Job::ClusterDefault(_) => "SET CLUSTER SETTING",
         })
     }
 
@@ -316,6 +322,11 @@ impl<'a> Job<'a> {
             Job::Restore(restored) => install::run(ctx, restored).await?,
             Job::Rewind(rewind) => rewind.run(ctx).await?,
             Job::Migrate(oid) => isochrone_ddl::dependents::migrate(ctx, oid).await?,
+            Job::ClusterDefault(change) => {
+                ctx.begin().await?;
+                ctx.change_cached_rows();
+                change.write(ctx.txn).await?
+            }
             Job::RaiseVersion => ctx.raise_version().await?,
             Job::BeforeCommit => on_commit(ctx).await?,
             Job::BeforeTruncate(table) => ctx.lock_for_truncate(&table.name, table.only).await?,

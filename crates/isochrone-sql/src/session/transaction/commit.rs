@@ -164,7 +164,7 @@ async fn bound(
 ) -> Result<Timestamp, Error> {
     // First, because a freeze may have to be prolonged, while the lease is prolonged by itself.
     let held = match locks.hold() {
-        _ if ddl.overlay.is_some() => Box::pin(locks.seal_change(db)).await?,
+        _ if ddl.overlay.is_some() => Box::pin(locks.seal_change(db, ddl.version_unwritten_since)).await?,
         Some(hold) => Box::pin(hold.seal()).await?,
         None => Timestamp::MAX,
     };
@@ -274,5 +274,8 @@ fn publish(
 ) {
     let mut next = overlay.edit();
     next.set_valid_from(&|table| ddl.changed.contains(&table.table_id), ts);
+    if ddl.changes_cached_rows {
+        db.catalog().mark_stale();
+    }
     db.catalog().publish(Arc::new(next), ts);
 }
