@@ -175,6 +175,12 @@ impl CatalogCache {
         self.complete_upto.fetch_max(at.0, Ordering::AcqRel);
     }
 
+    /// The losses so far, and up to when the catalog has all changes. `None`: it was not read under the last lease.
+    pub(crate) fn read_under_last_lease(&self) -> Option<(u64, Timestamp)> {
+        let (losses, complete_upto) = (self.losses(), Timestamp(self.complete_upto.load(Ordering::Acquire)));
+        (self.fenced.load(Ordering::Acquire) == losses).then_some((losses, complete_upto))
+    }
+
     /// The defaults of settings that were read last.
     pub(crate) fn defaults(&self) -> Arc<Stored> {
         read(&self.defaults).1.clone()

@@ -44,7 +44,8 @@ pub const LEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait of a login for what it needs of other nodes.
 pub(crate) const CONNECT_WAIT_MAX: Duration = Duration::from_secs(4);
-/// How often a member of a cluster looks whether its catalog is stale. That asks no other node.
+/// How often a member of a cluster looks whether its catalog is stale. That asks no other node, unless the
+/// grace period for stale reads is on.
 const REFRESH: Schedule =
     Schedule { least: Duration::from_secs(1), busy: Duration::from_secs(1), ..Schedule::STORED };
 
@@ -146,10 +147,12 @@ impl Database {
     /// 57P03 while this node is out of service.
     pub async fn settle(&self) -> Result<(), Error> {
         self.in_service()?;
-        if !self.schema.catalog.is_stale() && self.lease_holds() {
+        if self.is_settled() {
             return Ok(());
         }
-        let mut timeout = self.env.timer.sleep(LEASE_WAIT_MAX);
+        // Who serves stale reads instead does not make each statement wait anew.
+        let waited = self.lease_over_for().filter(|_| !self.grace_period().is_zero()).unwrap_or_default();
+        let mut timeout = self.env.timer.sleep(LEASE_WAIT_MAX.saturating_sub(waited));
         loop {
             self.in_service()?;
             if self.lease_holds() && self.refresh().await? {
@@ -162,8 +165,23 @@ impl Database {
             tokio::select! {
                 biased;
                 () = pause => {}
-                () = &mut timeout => return Err(lost_contact(self)),
+                () = &mut timeout => return Err(self.not_served()),
             }
+        }
+    }
+
+    /// Whether the catalog is fresh, and the lease holds.
+    #[inline]
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.schema.catalog.is_stale() && self.lease_holds()
+    }
+
+    /// 57P03 for what needs a lease.
+    pub fn not_served(&self) -> Error {
+        match self.cut_off() {
+            Some(_) => crate::cut_off::refusal("serves only reads AS OF SYSTEM TIME")
+                .with_hint("Use another region, or read AS OF SYSTEM TIME with_max_staleness('1h')."),
+            None => lost_contact(self),
         }
     }
 
@@ -263,7 +281,8 @@ impl Database {
                 if db.store.schema_lease() == Timestamp::MAX {
                     return Ok(false);
                 }
-                db.settle().await.map(|()| true)
+                db.settle().await?;
+                db.verify_catalog().await.map(|()| true)
             }))
         })
     }

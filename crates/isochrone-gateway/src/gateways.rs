@@ -241,8 +241,13 @@ impl Gateway for DatabaseGateway {
 
     fn lease_changed(&self) {
         if let Some(db) = self.0.upgrade() {
+            db.note_lease();
             db.schema.lease_changed.notify();
         }
+    }
+
+    fn describe_cut_off(&self) -> Option<String> {
+        Some(self.0.upgrade()?.cut_off()?.describe())
     }
 }
 

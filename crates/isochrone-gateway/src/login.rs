@@ -14,6 +14,7 @@ use isochrone_catalog::settings::history::is_off_for;
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_types::{Error, SqlState};
 
+use crate::cut_off::CutOff;
 use crate::database::{CONNECT_WAIT_MAX, Database, lost_contact};
 use crate::defaults;
 
@@ -29,6 +30,8 @@ pub struct Login {
     /// The defaults of settings, from the weakest to the strongest.
     /// Each has its source, its name and its value.
     pub defaults: Vec<(&'static str, String, String)>,
+    /// The gateway has no lease, and goes by what it knew last.
+    pub cut_off: Option<CutOff>,
 }
 
 impl Database {
@@ -36,10 +39,10 @@ impl Database {
     /// cannot be reached in time.
     pub async fn login(&self, user: &str, database: &str) -> Result<Login, Error> {
         let ready = async {
-            self.settle().await?;
-            self.defaults().await
+            let cut_off = self.settle_or_cut_off().await?;
+            self.defaults().await.map(|defaults| (defaults, cut_off))
         };
-        let defaults = tokio::select! {
+        let (defaults, cut_off) = tokio::select! {
             biased;
             ready = ready => ready?,
             () = self.timer().sleep(CONNECT_WAIT_MAX) => return Err(lost_contact(self)),
@@ -59,7 +62,8 @@ impl Database {
         let (role, all) = (root.roles.at_login(user)?, isochrone_catalog::roles::PUBLIC);
         let from = |source| move |(name, value)| (source, name, value);
         let stored = |source, role, database| root.roles.settings(role, database).map(from(source));
-        let cluster = defaults.cluster.iter().cloned().map(from("configuration file"));
+        let of_sessions = defaults.cluster.iter().filter(|set| set.0 != defaults::cluster::GRACE_PERIOD);
+        let cluster = of_sessions.cloned().map(from("configuration file"));
         let first = defaults.first_database.iter().cloned().filter(|_| oid == root.database);
         let defaults: Vec<_> = cluster
             .chain(stored("global", all, 0))
@@ -68,7 +72,7 @@ impl Database {
             .chain(stored("user", role, 0))
             .chain(stored("database user", role, oid))
             .collect();
-        Ok(Login { role, database, defaults })
+        Ok(Login { role, database, defaults, cut_off })
     }
 
     /// By the current catalog; 57P03 when that cannot be had.
@@ -79,6 +83,14 @@ impl Database {
             () = self.timer().sleep(CONNECT_WAIT_MAX) => {
                 Err(lost_contact(self))
             }
+        }
+    }
+
+    /// The same for a SQL session, which may also begin while the gateway is cut off.
+    pub async fn sql_login_role(&self, user: &str) -> Result<LoginRole, Error> {
+        match self.cut_off() {
+            Some(_) => Ok(self.last_known_login_role(user)),
+            None => self.login_role(user).await,
         }
     }
 

@@ -37,6 +37,16 @@ pub(crate) struct Cache {
     loaded: tokio::sync::Mutex<VecDeque<Arc<Earlier>>>,
 }
 
+impl Cache {
+    /// The catalog had this version at that time.
+    pub(crate) fn note_version(&self, version: u64, ts: Timestamp) {
+        let mut newest = write(&self.newest);
+        if newest.is_none_or(|(seen, _)| seen != version) {
+            *newest = Some((version, ts));
+        }
+    }
+}
+
 struct Earlier {
     root: Arc<CatalogSnapshot>,
     /// By database: the stamp of a present catalog, and the result of [`merge`] for it.

@@ -5,6 +5,7 @@ use isochrone_catalog::call::Interpreter;
 use isochrone_catalog::registry::Registry;
 
 use crate::catalog_cache::CatalogCache;
+use crate::cut_off::Notes;
 use crate::ids::Blocks;
 use crate::new_labels::{NewLabels, Place};
 use crate::past;
@@ -21,6 +22,7 @@ pub(crate) struct Schema {
     pub past: past::Cache,
     pub new_labels: NewLabels,
     pub ids: Blocks,
+    pub notes: Notes,
     pub policies: Policies,
 }
 
@@ -40,6 +42,7 @@ impl Schema {
             past,
             new_labels,
             ids,
+            notes: Notes::default(),
             policies,
         }
     }

@@ -82,9 +82,13 @@ async fn read(
 
 /// Refreshes `Statistics::remote_share`, unless that was done lately.
 pub async fn count_nodes(db: &Database) {
-    if db.statistics.claim_count(db.env().clock.monotonic_ns())
-        && let Some(others) = within(db, READ_WAIT_MAX, db.store().gateways()).await
-    {
+    if !db.statistics.claim_count(db.env().clock.monotonic_ns()) {
+        return;
+    }
+    // A statement may be waiting, and the meta range may be in another region.
+    if let Some(placement) = db.store().placement().filter(|placement| placement.spans_regions()) {
+        db.statistics.counted(placement.peers_up());
+    } else if let Some(others) = within(db, READ_WAIT_MAX, db.store().gateways()).await {
         db.statistics.counted(others.len());
     }
 }

@@ -674,7 +674,8 @@ impl Health for NodeHealth {
         if let Some(why) = self.node.cluster.clocks().fault() {
             return Err(format!("out of service: {why}"));
         }
-        if !self.node.cluster.has_contact() {
+        let cut_off = self.node.cluster.describe_cut_off();
+        if !self.node.cluster.has_contact() && cut_off.is_none() {
             let why = no_majority(&self.node.cluster);
             let why = why.or_else(|| self.node.cluster.stalled_shards());
             return Err(why.unwrap_or_else(|| "this node has lost contact with the cluster".into()));
@@ -686,6 +687,7 @@ impl Health for NodeHealth {
         let states = self.node.local.shards().states_light();
         match states.into_iter().find_map(|s| s.stopped.map(|why| (s.shard, why))) {
             Some((shard, why)) => Err(format!("shard {shard} has stopped: {why}")),
+            None if cut_off.is_some() => Ok(cut_off),
             None if self.node.cluster.is_left_behind() => {
                 Ok(Some("this node is much slower than its peers, and so it is not ready".into()))
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use isochrone_base::{KeyRange, NodeId, ShardId};
+use isochrone_base::{KeyRange, NodeId, ShardId, Timestamp};
 use isochrone_placement::{Policy, Settings, Status, Survey, Target};
 
 use crate::{BoxFuture, Error};
@@ -32,6 +32,15 @@ pub trait Placement: Send + Sync {
     fn region_of(&self, node: NodeId) -> Option<String>;
     /// Whether a peer is known to be in another region than this node.
     fn spans_regions(&self) -> bool;
+    /// How many other nodes were heard lately.
+    fn peers_up(&self) -> usize;
+    /// Up to which timestamp the replicas that this node reaches can answer reads without their leaders. Parts of the
+    /// ranges without such a replica do not count. `None`: one of them may have been cleared since `intact_since`.
+    fn readable_within_reach<'a>(
+        &'a self,
+        ranges: &'a [KeyRange],
+        intact_since: Timestamp,
+    ) -> BoxFuture<'a, Option<Timestamp>>;
     /// Sets all of these values or none, as [`Settings::set`] does. Nodes act on them within seconds.
     fn configure<'a>(
         &'a self,

@@ -37,6 +37,10 @@ pub trait Gateway: Send + Sync {
     fn lease_lost(&self);
     /// [`KvStore::schema_lease`] has a later end now, or the node is out of service.
     fn lease_changed(&self);
+    /// Says so if the schema lease has ended, and reads of the past are served all the same.
+    fn describe_cut_off(&self) -> Option<String> {
+        None
+    }
     /// Names the nodes that are much slower than their peers. Others should not depend on them meanwhile.
     fn set_slow_nodes(&self, _nodes: Vec<NodeId>) {}
     /// The bytes of the first column in a key of an index, if the catalog says.

@@ -181,6 +181,9 @@ pub(crate) struct Inner {
     /// The highest of them that went into an entry.
     pub(crate) closed_logged: Timestamp,
     pub(crate) following: Following,
+    /// Old versions have not been cleared here since then, by the physical clock. What came with a split, a merge or a
+    /// snapshot may have been.
+    pub(crate) intact_since: Timestamp,
     /// What its leaders have granted to this replica.
     pub(crate) grants: Grants,
     pub(crate) recent_writes: RecentWrites,
@@ -426,6 +429,7 @@ impl Shard {
             closed_proposed: Timestamp::MIN,
             closed_logged: Timestamp::MIN,
             following: Following::new(repl.closed),
+            intact_since: clock.physical(),
             grants: Grants::default(),
             recent_writes: RecentWrites::after(repl.applied),
             read_leases: Leases::default(),

@@ -35,7 +35,7 @@ impl Backend for SqlBackend {
     type Session = SqlSession;
 
     async fn login_role(&self, user: &str) -> Result<LoginRole, Error> {
-        self.0.login_role(user).await
+        self.0.sql_login_role(user).await
     }
 
     async fn connect(&self, client: &ClientInfo) -> Result<SqlSession, Error> {

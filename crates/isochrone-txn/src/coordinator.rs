@@ -9,6 +9,7 @@
 //! successive leaders share one timeout.
 
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -27,6 +28,9 @@ use crate::contention::{HotIndexes, HotRows};
 use crate::gate::{self, WriteGate, Writing};
 use crate::metrics::Metrics;
 use crate::retry::Backoff;
+
+/// Attempts of a request that nobody serves, while the node is cut off.
+const CUT_OFF_ATTEMPTS_MAX: u32 = 4;
 
 /// Validations that one transaction sends at the same time; the others wait for a place.
 const VALIDATIONS_MAX: usize = 64;
@@ -81,6 +85,8 @@ pub struct Coordinator {
     pub(crate) sampler: OnceLock<Arc<dyn AppendSampler>>,
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
+    /// See [`Coordinator::set_cut_off`].
+    is_cut_off: AtomicBool,
     pub(crate) backlogs: crate::changes::Backlogs,
     pub(crate) temporary: crate::temporary::TemporaryTables,
     pub(crate) hot_rows: HotRows,
@@ -116,6 +122,7 @@ impl Coordinator {
             sampler: OnceLock::new(),
             broken: OnceLock::new(),
             commits: 0.into(),
+            is_cut_off: AtomicBool::new(false),
             backlogs: Default::default(),
             temporary: Default::default(),
             hot_rows: HotRows::default(),
@@ -282,6 +289,11 @@ impl Coordinator {
             self.wait_while(|clock| ts.micros().saturating_sub(clock.physical().micros())).await;
     }
 
+    /// While the node is cut off and serves stale reads, it soon gives up on a shard that nobody serves.
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+    }
+
     /// Sends a request until it is answered with something else than "not here" or silence: at most
     /// `attempts_max` times. `moved` is asked after each "not here" and ends the attempts when it says so.
     pub(crate) async fn attempts<T, Fut>(
@@ -308,7 +320,10 @@ impl Coordinator {
                 silent = Some(error.clone());
             }
             attempt += 1;
-            if attempt >= self.config.attempts_max || (not_served && moved()) {
+            let is_hopeless = attempt >= CUT_OFF_ATTEMPTS_MAX
+                && silent.is_none()
+                && self.is_cut_off.load(Ordering::Relaxed);
+            if attempt >= self.config.attempts_max || is_hopeless || (not_served && moved()) {
                 return Err(silent.unwrap_or(error));
             }
             self.metrics.resent.increment(1);

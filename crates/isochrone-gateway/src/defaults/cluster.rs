@@ -1,9 +1,12 @@
-//! The cluster settings that are defaults of sessions: the weakest ones, in every database.
+//! The cluster settings that are defaults of sessions: the weakest ones, in every database. One more is stored
+//! and read with them, because gateways must know it as surely as their catalog.
 //!
 //!     key `s` name        who set it (0: a flag, 1: SQL), then the value as SHOW prints it
 //!
 //! Invariant DS3: a flag never replaces a value that SQL has set. A flag stays in a node's command line for
 //! years, and a restart must not undo what an operator has chosen since.
+
+use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, keyspace, version};
 use isochrone_catalog::dialect;
@@ -17,8 +20,13 @@ use crate::services::Services;
 /// The setting behind `--default-isolation`.
 pub const ISOLATION: &str = "default_transaction_isolation";
 
-/// Their names, which are those of the session settings that they are the defaults of.
-pub const NAMES: [&str; 2] = [ISOLATION, dialect::SETTING];
+/// For how long a node serves stale reads after its schema lease has ended ([`crate::cut_off`]).
+pub const GRACE_PERIOD: &str = "stale_read_grace_period";
+/// Old versions are kept a little longer than this by default.
+const GRACE_PERIOD_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// Their names. All but the last are those of the session settings that they are the defaults of.
+pub const NAMES: [&str; 3] = [ISOLATION, dialect::SETTING, GRACE_PERIOD];
 
 const BY_FLAG: u8 = 0;
 const BY_SQL: u8 = 1;
@@ -35,11 +43,32 @@ fn decode(row: &[u8]) -> Result<(u8, String), Error> {
 
 /// The row for a value; 22023 if the setting has no such value, and 55000 while some nodes would not heed it.
 fn encode(store: &dyn KvStore, source: u8, name: &str, value: &str) -> Result<Bytes, Error> {
+    if name == GRACE_PERIOD {
+        parse_grace_period(value).ok_or_else(|| {
+            Error::invalid_parameter(format!("invalid value for parameter \"{name}\": \"{value}\""))
+                .with_hint("It is a length of time from 0 to 24 hours, such as '10min'.")
+        })?;
+        upgrade::require(store, version::REGIONS, &format!("the cluster setting {name}"))?;
+        return Ok([&[source], value.trim().as_bytes()].concat().into());
+    }
     let mut settings = Settings::default();
     settings.set_initial(name, value)?;
     let since = if name == ISOLATION { version::CONCURRENCY } else { version::POSTGRES_18 };
     upgrade::require(store, since, &format!("the cluster setting {name}"))?;
     Ok([&[source], settings.get(name)?.as_bytes()].concat().into())
+}
+
+fn parse_grace_period(value: &str) -> Option<Duration> {
+    let us = u64::try_from(isochrone_syntax::moment::length(value)?).ok()?;
+    Some(Duration::from_micros(us)).filter(|period| *period <= GRACE_PERIOD_MAX)
+}
+
+/// The value of [`GRACE_PERIOD`] among these. It is zero unless it is set.
+pub(crate) fn grace_period(set: &[(String, String)]) -> Duration {
+    set.iter()
+        .find(|set| set.0 == GRACE_PERIOD)
+        .and_then(|set| parse_grace_period(&set.1))
+        .unwrap_or_default()
 }
 
 pub(super) fn range() -> KeyRange {

@@ -56,7 +56,10 @@ impl Cluster {
                 |this| async move { _ = tried("enabling promises", this.enable_promises().await) },
             ),
             Box::pin(self.clone().fence_predecessors()),
-            self.every(EXTEND_EVERY, |this| async move { Support(&this).extend().await }),
+            self.every(EXTEND_EVERY, |this| async move {
+                this.note_cut_off();
+                Support(&this).extend().await
+            }),
             self.every(SECOND, |this| async move {
                 _ = tried("recording the ends of leases", this.liveness.record_ends().await)
             }),

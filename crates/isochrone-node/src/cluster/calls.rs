@@ -85,6 +85,9 @@ pub(super) enum Call {
     Withdraw(Timestamp),
     /// Begin a new lease, because the meta range is about to be recovered.
     CloseLease,
+    /// Up to when can your replicas of these keys be read, and since when are they intact? Answer: a
+    /// `Vec<Option<(Timestamp, Timestamp)>>`. Since cluster version 4.
+    Readable(Vec<Key>),
     /// Give back the read lease that this process of yours holds. Answer: your highest read, a `Timestamp`.
     /// Since cluster version 4.
     ReturnLease(ShardId, IndexId, u64),
@@ -159,6 +162,11 @@ impl Message for Call {
                 out.push(40);
                 requests.put(out);
             }
+            Call::Readable(keys) => {
+                out.push(50);
+                put_u64(out, keys.len() as u64);
+                keys.iter().for_each(|key| put_bytes(out, key));
+            }
             Call::ReturnLease(shard, IndexId { table, index }, incarnation) => {
                 (31, (*shard, *incarnation)).put(out);
                 (u64::from(*table), u64::from(*index)).put(out);
@@ -168,6 +176,7 @@ impl Message for Call {
 
     fn take(r: &mut Reader) -> Result<Self, DecodeError> {
         Ok(match r.u8()? {
+            50 => Call::Readable((0..r.count(1)?).map(|_| r.key()).collect::<Result<_, _>>()?),
             1 => Call::Locate((0..r.count(1)?).map(|_| r.key()).collect::<Result<_, _>>()?),
             2 => Call::Survey,
             3 => Call::Expect(Message::take(r)?),
@@ -387,6 +396,7 @@ impl Cluster {
                 self.router.stalls.hear(from, report, self.clock.monotonic_ns());
                 encode(Ok(()))
             }
+            Call::Readable(keys) => encode(Ok(self.readable_at(&keys))),
             Call::Observe(snapshot) => encode(self.router.observer.reading(from, snapshot)),
             Call::ObserveRegion(proposed) => {
                 encode(self.router.observer.observe_region(from, proposed).await)

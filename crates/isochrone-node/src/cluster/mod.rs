@@ -42,6 +42,7 @@ mod background;
 pub mod bootstrap;
 mod calls;
 pub mod clocks;
+mod cut_off;
 pub mod deadlocks;
 mod global_reads;
 pub(crate) mod healing;

@@ -371,6 +371,14 @@ impl LocalShards {
         Some(lowest)
     }
 
+    /// For the replica that has this key: up to which timestamp it can answer reads, and since when it has kept all
+    /// old versions above its threshold.
+    pub fn readable_and_intact(&self, key: &[u8]) -> Option<(Timestamp, Timestamp)> {
+        let shard = self.shards.of_key(key).filter(|shard| shard.ranges().contains(key))?;
+        let readable = shard.readable()?;
+        Some((readable, shard.lock().intact_since))
+    }
+
     /// R6: this node's replica answers, if it can. `NotLeader`, `NotServed`: ask the leaseholder.
     pub fn get_here(&self, who: ReadAs, key: &[u8]) -> Result<Option<Seen>, Error> {
         self.shard_of(key)?.get_as_replica(who, key)

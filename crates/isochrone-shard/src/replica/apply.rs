@@ -285,6 +285,7 @@ impl Shard {
                 if g.repl.quiet.take().is_some() {
                     g.repl.put_shard(batch); // QS3
                 }
+                let ranges = matches!(entry.command, Command::Admin(_)).then(|| g.repl.ranges.clone());
                 let done = match entry.command {
                     Command::Sequenced(append) => {
                         Ok(g.repl.apply_append(append, head, batch, &mut versions, &mut effect))
@@ -300,6 +301,9 @@ impl Shard {
                         return Err(fail(reason));
                     }
                 };
+                if clear.is_some() || ranges.is_some_and(|before| before != g.repl.ranges) {
+                    g.intact_since = self.clock.physical();
+                }
                 // Behind the command: its p was chosen above it, and p is never at or below closed.
                 g.repl.closed = g.repl.closed.max(entry.closed);
             } else {

@@ -4,9 +4,10 @@
 //! and its leader in region 0. So a client in region 1 is far from it, and from its quorum.
 
 pub mod costs;
+pub mod cut_off;
 pub mod global;
-pub mod non_voters;
 pub mod logins;
+pub mod non_voters;
 pub mod outages;
 pub mod residency;
 pub mod schema_changes;

@@ -68,6 +68,15 @@ fn checks_itself(statement: &Ddl) -> bool {
     }
 }
 
+/// It does nothing but hold or run a query, which is checked by itself at a gateway that is cut off.
+fn may_read_the_past(session: &Session, statement: &Statement) -> bool {
+    match statement.utility() {
+        Some(Utility::Prepare(_) | Utility::Execute(_) | Utility::Explain(_) | Utility::Declare(_)) => true,
+        Some(Utility::Fetch { .. }) => session.txn.is_cut_off(),
+        _ => false,
+    }
+}
+
 /// AU1, for what is not a query.
 pub(crate) async fn authorize(session: &mut Session, statement: &Statement, text: &str) -> Result<(), Error> {
     // It may have been prepared before a REVOKE through another gateway.
@@ -78,7 +87,11 @@ pub(crate) async fn authorize(session: &mut Session, statement: &Statement, text
             ..
         }))
     ) && session.ctx.db.catalog().is_stale();
-    if session.ctx.login != SUPERUSER && (sets || statement.needs_catalog()) {
+    let needs_lease = match session.ctx.db.cut_off() {
+        Some(_) => statement.needs_catalog() && !may_read_the_past(session, statement),
+        None => session.ctx.login != SUPERUSER && (sets || statement.needs_catalog()),
+    };
+    if needs_lease {
         Box::pin(session.ctx.db.settle()).await?;
     }
     if statement.needs_catalog() {

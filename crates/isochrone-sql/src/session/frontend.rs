@@ -158,7 +158,7 @@ impl Frontend {
         database: &'a str,
     ) -> BoxFuture<'a, Result<Session, Error>> {
         Box::pin(async move {
-            let Login { role, database, defaults } = self.db.login(user, database).await?;
+            let Login { role, database, defaults, cut_off } = self.db.login(user, database).await?;
             let (ctx, settings) = SessionContext::open(self.clone(), user, role, database)?;
             let mut session = Session::new(ctx, settings, user);
             session.settings.changed(&session.txn);
@@ -167,6 +167,9 @@ impl Frontend {
                 if let Err(error) = session.set_initial_from(source, &name, &value) {
                     tracing::warn!(name, value, %error, "a default of the database is not used");
                 }
+            }
+            if let Some(cut_off) = cut_off {
+                session.warn(SqlState::WARNING, &cut_off.describe());
             }
             Ok(session)
         })

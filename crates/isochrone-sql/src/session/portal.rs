@@ -309,6 +309,10 @@ impl Session {
             }
             result => result,
         };
+        let result = match result {
+            Ok(outcome) if self.txn.is_cut_off() => self.txn.ask_replicas(None).await.map(|()| outcome),
+            result => result,
+        };
         let result = result.map_err(|e| self.ctx.cancel.explain(self.explain_conflict(e)));
         if let Err(e) = &result {
             self.leave_dropped_routines();

@@ -74,3 +74,20 @@ async fn the_flag_replaces_a_flag_but_not_what_sql_has_set() {
     Client::new(&db).await.ok("set cluster setting default_transaction_isolation = 'serializable'").await;
     assert_eq!(offer("read committed").await.unwrap(), "serializable");
 }
+
+#[tokio::test]
+async fn the_grace_period_for_stale_reads_is_a_bounded_setting_of_superusers() {
+    const SET: &str = "set cluster setting stale_read_grace_period =";
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create role ada login").await;
+    for value in ["'soon'", "'-1s'", "'25h'"] {
+        assert!(c.run(&format!("{SET} {value}")).await.contains("22023"), "{value}");
+    }
+    c.ok(&format!("{SET} '10min'")).await;
+    let expected = ("stale_read_grace_period".to_owned(), "10min".to_owned());
+    assert_eq!(db.cluster_defaults().await.unwrap(), [expected]);
+    let mut ada = Client::login(&db, "ada", "isochrone").await;
+    assert!(ada.run(&format!("{SET} '1h'")).await.contains("42501"));
+    assert!(ada.run("show stale_read_grace_period").await.contains("42704"));
+}

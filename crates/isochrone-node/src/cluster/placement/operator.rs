@@ -255,6 +255,18 @@ impl Placement for Cluster {
         self.peers().keys().any(is_far)
     }
 
+    fn peers_up(&self) -> usize {
+        self.others().count()
+    }
+
+    fn readable_within_reach<'a>(
+        &'a self,
+        ranges: &'a [KeyRange],
+        intact_since: isochrone_base::Timestamp,
+    ) -> BoxFuture<'a, Option<isochrone_base::Timestamp>> {
+        Box::pin(self.readable_at_replicas(ranges, intact_since))
+    }
+
     fn configure<'a>(
         &'a self,
         target: Target,

@@ -25,7 +25,7 @@ fn open(seed: u64) -> Result<Stage, String> {
 
 /// Takes the steps of the protocol, and gives the session's value of a setting.
 async fn log_in(frontend: &std::sync::Arc<Frontend>, setting: &str) -> Result<String, Error> {
-    let role = frontend.login_role("app").await?;
+    let role = frontend.sql_login_role("app").await?;
     if !role.exists {
         return Ok("no such role".into());
     }

@@ -12,16 +12,17 @@ use isochrone_sql::session::Frontend;
 
 use super::{CLIENT, FAR_ROUND_TRIP};
 use crate::net::{LinkFault, LinkFaults, region};
+use crate::script::placement::IDLE_AFTER;
 use crate::script::{Part, SET_UP_MAX, Stage};
 use crate::time::sleep;
 use crate::workload::sql::{Client, LEVELS};
 
 /// A statement that takes longer has waited for something outside its region.
 const USUAL_MAX: Duration = FAR_ROUND_TRIP.checked_div(2).expect("it is not zero");
-/// Long enough for shards to hibernate.
-const IDLE_FOR: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(250);
-/// The clients outlast the leases of the lost nodes, and the end of their streams.
+/// Longer than the leases of the lost nodes, and than their streams.
+const LOST_FOR: Duration = Duration::from_secs(14);
+/// The clients go on for some seconds after the region has returned.
 const ROUNDS: u32 = 80;
 /// Each idle table is first used in another round.
 const IDLE_TABLES: u32 = 6;
@@ -77,6 +78,8 @@ fn statements(gateway: u32, round: u32) -> Vec<String> {
     let table = round / ROUNDS_BETWEEN_IDLE_TABLES % IDLE_TABLES;
     if table % 3 == gateway / 3 {
         all.push(format!("SELECT count(*) FROM idle_{table}"));
+        // The plan of a join needs statistics.
+        all.push(format!("SELECT count(*) FROM idle_{table} JOIN busy ON idle_{table}.id = busy.n"));
         all.push(format!("INSERT INTO idle_{table} VALUES ({round})"));
     }
     all
@@ -107,7 +110,7 @@ async fn work(frontend: Arc<Frontend>, node: Arc<Node>) -> Vec<String> {
     complaints
 }
 
-/// Three nodes in each region. Region 1 works on its own tables while another region is lost.
+/// Three nodes in each region. Region 1 works on its own tables while another region is lost, and returns.
 pub fn another_region_is_lost(seed: u64, lost: usize, loss: Loss) -> Result<(), String> {
     let mut stage = Stage::open_regions(seed, 3)?;
     let mut schema =
@@ -116,11 +119,13 @@ pub fn another_region_is_lost(seed: u64, lost: usize, loss: Loss) -> Result<(), 
     for table in (0..IDLE_TABLES).map(|n| format!("idle_{n}")).chain(["busy".into()]) {
         schema.push(format!("ALTER TABLE {table} CONFIGURE ZONE USING constraints = '[+region=1]'"));
     }
+    // Two of the region's gateways have no replica of this one.
+    schema.push("ALTER TABLE idle_1 CONFIGURE ZONE USING num_replicas = 1".into());
     schema.push("INSERT INTO busy VALUES (2, 0, 0), (5, 0, 0), (8, 0, 0)".into());
     stage.run_sql(CLIENT, &Vec::from_iter(schema.iter().map(String::as_str)))?;
     stage.keep_catalogs_fresh()?;
     stage.part_regions()?;
-    stage.wait(IDLE_FOR)?;
+    stage.wait(IDLE_AFTER)?;
 
     match loss {
         Loss::Power => stage.nodes_of(lost).into_iter().for_each(|node| stage.kill(node)),
@@ -130,6 +135,11 @@ pub fn another_region_is_lost(seed: u64, lost: usize, loss: Loss) -> Result<(), 
     for node in stage.nodes_of(region(CLIENT)) {
         let frontend = stage.fleet.life(node).ok_or("a node is down")?.gateway()?.database.clone();
         clients.push(stage.spawn(node, |node| work(frontend, node)));
+    }
+    stage.wait(LOST_FOR)?;
+    match loss {
+        Loss::Power => stage.nodes_of(lost).into_iter().for_each(|node| stage.restart(node)),
+        Loss::Links => stage.cut_region(lost, false),
     }
     stage.until(4 * SET_UP_MAX, "RL1: the clients end", |_| clients.iter().all(Part::is_done))?;
     let complaints = Vec::from_iter(clients.iter().filter_map(Part::take).flatten());

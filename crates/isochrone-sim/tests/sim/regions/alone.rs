@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use isochrone_sim::script::regions::outages::{Loss, another_region_is_lost};
-use isochrone_sim::script::regions::{costs, logins, schema_changes};
+use isochrone_sim::script::regions::{costs, cut_off, logins, schema_changes};
 
 #[test]
 fn a_login_stays_in_its_region_after_any_pause() {
@@ -58,4 +58,20 @@ fn a_third_region_loses_its_power() {
 #[test]
 fn a_third_region_is_cut_off() {
     another_region_is_lost(4, 2, Loss::Links).unwrap_or_else(|e| panic!("{e}"));
+}
+
+#[test]
+fn a_region_alone_serves_the_past_for_its_grace_period() {
+    assert_eq!(cut_off::one_node_serves_the_past(1), Ok(()));
+}
+
+#[test]
+fn a_region_alone_serves_nothing_by_default_or_after_a_restart() {
+    assert_eq!(cut_off::fails_closed(3), Ok(()));
+}
+
+#[test]
+fn a_region_alone_keeps_to_the_schema_that_it_knows() {
+    assert_eq!(cut_off::schema_changes_elsewhere(4), Ok(()));
+    assert_eq!(cut_off::index_is_dropped_elsewhere(5), Ok(()));
 }

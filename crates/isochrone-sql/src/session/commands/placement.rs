@@ -398,9 +398,12 @@ fn show(
     });
     let stored = |name: &str| defaults.iter().find(|set| set.0 == name).map(|set| &*set.1);
     let dialect = Dialect::named(stored(dialect::SETTING));
-    let of_sessions = [(cluster::ISOLATION, dialect.isolation()), (dialect::SETTING, dialect.major())].map(
-        |(name, default)| stored(name).map_or([name, default, "default"], |value| [name, value, "cluster"]),
-    );
+    let of_sessions = [
+        (cluster::ISOLATION, dialect.isolation()),
+        (dialect::SETTING, dialect.major()),
+        (cluster::GRACE_PERIOD, "0"),
+    ]
+    .map(|(name, default)| stored(name).map_or([name, default, "default"], |value| [name, value, "cluster"]));
     let mut rows = rows.chain(of_sessions.into_iter().filter(|_| targets.len() == 1));
     let Some(only) = only else { return Ok(rows.map(|row| row.map(Datum::text).to_vec()).collect()) };
     let missing = || Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized setting \"{only}\""));

@@ -158,8 +158,15 @@ impl Session {
             self.reporter.inform("NOTICE", message.to_owned());
         }
         let (nested, stable) = (self.nesting.is_nested(), self.nesting.snapshots.stable);
+        if self.txn.is_cut_off() {
+            self.txn.ask_replicas(Some(planned)).await?;
+        }
         if !nested || planned.as_of.is_some() {
             self.choose_snapshot(planned)?;
+        }
+        if self.txn.is_cut_off() {
+            self.transaction();
+            self.txn.check_readable(planned)?;
         }
         if nested {
             self.nesting.running.written.extend(

@@ -247,7 +247,10 @@ impl Session {
     pub(crate) async fn lock_nested(&mut self, plan: &Planned, params: &[Datum]) -> Result<bool, Error> {
         plan.permitted()?;
         let (stamp, locked) = (self.txn.stamp(), lock_relations(self, plan, params).await?);
-        self.ctx.db.settle().await?;
+        let cut_off = self.ctx.db.settle_or_cut_off().await?;
+        if cut_off.is_some_and(|cut_off| !self.txn.begin_stale_read(&self.settings, plan, cut_off)) {
+            Box::pin(self.ctx.db.settle()).await?;
+        }
         self.txn.same_lease(self.ctx.db.catalog().losses()).map(|()| locked || self.txn.stamp() != stamp)
     }
 

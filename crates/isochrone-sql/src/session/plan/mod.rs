@@ -287,7 +287,7 @@ impl Session {
     ) -> Result<Arc<Planned>, Error> {
         for _ in 0..REPLANS_MAX {
             let losses = self.ctx.db.catalog().losses();
-            self.ctx.db.settle().await?;
+            let cut_off = self.ctx.db.settle_or_cut_off().await?;
             self.txn.rebase()?;
             let clause = prepared.plan.as_ref().and_then(|first| first.plan.clause);
             let times = prepared.plan.as_ref().map_or(&[][..], |first| &first.plan.table_times);
@@ -295,6 +295,12 @@ impl Session {
                 self.txn.open_past(&self.settings, self.nesting.is_nested(), clause, times).await?;
             }
             let mut reference = self.current_plan(prepared)?;
+            if cut_off
+                .is_some_and(|cut_off| !self.txn.begin_stale_read(&self.settings, &reference.plan, cut_off))
+            {
+                Box::pin(self.ctx.db.settle()).await?;
+                continue;
+            }
             reference.plan.permitted()?;
             lock_relations(self, &reference.plan, params).await?;
             if !reference.plan.statistics.is_empty() {
@@ -311,7 +317,8 @@ impl Session {
             let is_past_outdated = self.txn.past.is_outdated(&self.ctx.db)
                 || !times.is_empty() && self.txn.past.are_tables_outdated(&self.ctx.db);
             // Stale: the table was released, and the outcome of the DDL that froze it is unknown.
-            if reference.stamp == self.txn.stamp() && !self.ctx.db.catalog().is_stale() && !is_past_outdated {
+            let is_stale = self.ctx.db.catalog().is_stale() && cut_off.is_none();
+            if reference.stamp == self.txn.stamp() && !is_stale && !is_past_outdated {
                 self.txn.same_lease(losses)?;
                 return Ok(reference.plan);
             }

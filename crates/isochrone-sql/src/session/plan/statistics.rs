@@ -76,7 +76,7 @@ pub(crate) async fn has_newer_statistics(session: &mut Session, planned: &Planne
         return false;
     }
     // A read of the past may be served by a node that cannot reach the present.
-    let samples = planned.as_of.is_none() && !session.txn.reads_the_past();
+    let samples = planned.as_of.is_none() && !session.txn.reads_the_past() && !session.txn.is_cut_off();
     let db = session.ctx.db.clone();
     let (mut deadline, txn) = (None, session.txn.active().map(|txn| txn.kv.id()));
     for (table, _) in planned.statistics.iter().filter(|_| samples) {

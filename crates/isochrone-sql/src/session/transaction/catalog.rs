@@ -74,9 +74,9 @@ impl Transaction {
         self.active.as_mut().map_or(Ok(()), |txn| txn.ddl.rebase(&self.ctx.db))
     }
 
-    /// Waits for a schema lease and for the catalog.
+    /// Before a statement is prepared: waits for a schema lease and for the catalog, unless the gateway is cut off.
     pub async fn settle(&mut self) -> Result<(), Error> {
-        self.ctx.cancel.guard(self.ctx.db.settle()).await?;
+        self.ctx.cancel.guard(self.ctx.db.settle_or_cut_off()).await?;
         self.rebase()
     }
 

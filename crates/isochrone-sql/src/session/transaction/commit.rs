@@ -35,6 +35,11 @@ impl Transaction {
         let Some(mut txn) = self.active.take() else {
             return Err(Error::internal("no transaction has begun"));
         };
+        if txn.fixed && self.is_cut_off() {
+            // Each of its statements is checked in place of the lease (CO3).
+            self.locks.release(&self.ctx.db);
+            return Ok((Heard::All, None));
+        }
         let (cancel, timer) = (&self.ctx.cancel, self.ctx.db.timer());
         let staged = match cancel.is_asked() {
             true => Err(cancel.error()),

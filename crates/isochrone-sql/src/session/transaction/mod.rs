@@ -8,6 +8,7 @@
 mod catalog;
 pub(crate) mod commit;
 pub(crate) mod conflicts;
+mod cut_off;
 pub(crate) mod locks;
 mod modes;
 pub(crate) mod older_snapshot;
@@ -35,6 +36,7 @@ use isochrone_syntax::ast::{TransactionControl, Utility};
 use isochrone_types::{Error, SqlState};
 
 use self::commit::run_actions;
+use self::cut_off::StaleReads;
 use self::older_snapshot::OlderSnapshot;
 use self::parents::ScannedParents;
 use self::past::PastReads;
@@ -54,6 +56,8 @@ pub(crate) struct Transaction {
     /// AS OF SYSTEM TIME as it was written, and the timestamp that it meant then.
     as_of: Option<(AsOf, Timestamp)>,
     pub past: PastReads,
+    /// They last as long as a moment of the past does.
+    stale_reads: Option<Box<StaleReads>>,
     next: NextTxn,
     active: Option<ActiveTxn>,
     locks: TxnLocks,
@@ -134,6 +138,7 @@ impl Transaction {
             overrides_defaults: false,
             as_of: None,
             past: PastReads::default(),
+            stale_reads: None,
             next: NextTxn::default(),
             active: None,
             locks: TxnLocks::new(ctx.pid),
@@ -259,6 +264,7 @@ impl Transaction {
     /// Rolls it back in the store and releases its table locks. Its status and modes stay, for a retry.
     pub fn discard(&mut self) {
         self.forget_early_state();
+        self.stale_reads = None;
         if self.status != TxnStatus::InBlock {
             self.stop_timer();
         }

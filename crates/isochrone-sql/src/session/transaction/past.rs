@@ -158,8 +158,8 @@ impl Transaction {
     /// Between statements: the moment lasts only as long as a transaction that reads it.
     pub fn close_past(&mut self) {
         self.past.of_tables.clear();
-        if self.past.is_open() && !self.active().is_some_and(|txn| txn.fixed) {
-            self.past.reading = None;
+        if (self.past.is_open() || self.is_cut_off()) && !self.active().is_some_and(|txn| txn.fixed) {
+            (self.past.reading, self.stale_reads) = (None, None);
         }
     }
 

@@ -125,6 +125,9 @@ impl Transaction {
 
     /// The newest timestamp at which this node can read the statement's tables by itself, if that is not below `since`.
     fn newest_here(&self, planned: &Planned, since: Timestamp) -> Option<Timestamp> {
+        if let Some(reads) = &self.stale_reads {
+            return Some(reads.readable).filter(|ts| *ts >= since);
+        }
         let snapshot = self.catalog();
         let entries = planned.tables().iter().map(|oid| snapshot.table_by_oid(*oid));
         let ranges: Option<Vec<KeyRange>> =
