@@ -2,7 +2,7 @@
 //!
 //! A zone setting of a partition wins over that of its index, then its table, its database, then the cluster. A value is checked when it is set.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
@@ -438,8 +438,13 @@ impl Policy {
                 }
             }
         }
-        let mut before = None;
-        policy.zones.retain(|_, zone| before.replace(zone.clone()).as_ref() != Some(zone));
+        // A write ends the leases on its whole shard, so a global table is a zone of its own.
+        let global = settings.iter().filter(|s| matches!(s, (Target::Table(_), "global_reads", _)));
+        let global = global.filter_map(|(table, ..)| spans.get(&table)).flatten();
+        let (apart, mut before) = (BTreeSet::from_iter(global.map(|span| &span.start)), None);
+        policy.zones.retain(|key, zone| {
+            before.replace(zone.clone()).as_ref() != Some(zone) || (zone.global_reads && apart.contains(key))
+        });
         // Everything needs the system keys and the catalog: they last as long as any table.
         default.replicas = policy.zones.values().map(|z| z.replicas).max().unwrap_or(default.replicas);
         // Every node renews its lease there, and must not wait for all regions.

@@ -37,6 +37,12 @@ fn reads_and_foreign_keys_stay_in_their_region_with_replicas_without_a_vote() {
 }
 
 #[test]
+fn writes_of_one_global_table_leave_the_next_its_leases() {
+    let took = global::read_beside_a_written_table(1).unwrap();
+    assert!(took < global::NEAR, "{took:?}");
+}
+
+#[test]
 fn a_deleted_parent_leaves_no_orphan() {
     assert_eq!(global::parent_is_deleted(1), Ok(()));
 }

@@ -125,6 +125,23 @@ pub fn far_statements(
     Ok(far)
 }
 
+/// The longest read of a global table while its neighbour, which is global too, is written all the time.
+pub fn read_beside_a_written_table(seed: u64) -> Result<Duration, String> {
+    let mut stage = Stage::open_regions(seed, 1)?;
+    for table in ["written", "unwritten"] {
+        let zone = format!("ALTER TABLE {table} CONFIGURE ZONE USING global_reads = true");
+        stage.run_sql(CLIENT, &[&format!("CREATE TABLE {table} (id int)"), &zone])?;
+    }
+    stage.wait(LEASED_WITHIN)?;
+    stage.part_regions()?;
+    stage.spawn_client(NodeId(1), |frontend, _| async move {
+        let mut client = Client::connect(&frontend).await?;
+        while client.run("INSERT INTO written VALUES (1)", &[]).await.is_ok() {}
+        Ok::<_, Error>(())
+    })?;
+    stage.slowest(CLIENT, "SELECT * FROM unwritten", SECOND)
+}
+
 /// A parent is deleted in region 0 while region 1 gives it a child, at every level and with many offsets between
 /// the two commits. At most one of them may succeed, and both outcomes must occur.
 pub fn parent_is_deleted(seed: u64) -> Result<(), String> {
@@ -196,13 +213,13 @@ async fn read_until_stale(
     }
 }
 
-/// Raises the price, and gives the time that this took with all attempts.
+/// Raises the price, and gives the time that this took with the login and all attempts.
 async fn raise(
     frontend: Arc<Frontend>,
     node: Arc<isochrone_node::Node>,
     price: Arc<Price>,
 ) -> Result<Duration, Error> {
-    let (mut client, began_ns) = (Client::connect(&frontend).await?, node.clock.monotonic_ns());
+    let (began_ns, mut client) = (node.clock.monotonic_ns(), Client::connect(&frontend).await?);
     let new = price.known.load(Ordering::Relaxed) + 1;
     loop {
         match client.run("UPDATE items SET price = $1 WHERE id = 50", &[new]).await {
@@ -359,11 +376,6 @@ pub fn writes_after(seed: u64, voters: Voters, faults: &[Fault]) -> Result<Vec<D
         faults.iter().map(|fault| run.write_after(*fault).map_err(|e| format!("{e}, after {fault:?}")));
     let times = times.collect::<Result<_, _>>()?;
     run.await_leases().map(|()| times)
-}
-
-/// The leader and a holder are cut off together, and the next leader is asked to write.
-pub fn leader_is_cut_off(seed: u64) -> Result<(), String> {
-    writes_after(seed, Voters::AtHome, &[Fault::LeaderIsCutOffWithHolder]).map(drop)
 }
 
 /// The seed draws the clocks' offsets, the layout and the faults.
