@@ -109,7 +109,7 @@ async fn whole_database(
     root.share_roles();
     let catalog = ctx.state.overlay.insert(root.into()).of(target);
     for restored in Vec::from_iter(catalog.tables()) {
-        table::journal_rows(ctx, target, restored).await?;
+        table::journal_rows(ctx, &catalog, restored).await?;
     }
     if let Some(table_id) = restored.large_objects {
         move_large_objects(ctx, table_id, LargeObjects(target), roles).await?;

@@ -51,6 +51,8 @@ pub const LARGE_OBJECTS: u32 = 0xb000_0000;
 pub const JOURNALS: u32 = u32::MAX - 1;
 /// Behind its index prefix, a journal's key repeats so many bytes of the key of its first row.
 pub const JOURNAL_ROW_BYTES: usize = 9;
+/// Stands behind the database in the keys of those parts of journals that lie in the zone of a table.
+const JOURNAL_OF_A_TABLE: [u8; 4] = [0xff; 4];
 /// The table id of consumer groups and of Kafka's transactions.
 pub const COORDINATION: u32 = u32::MAX - 2;
 /// Index ids from here on hold a table's statistics, marks or partitions.
@@ -142,6 +144,30 @@ pub fn partition_of(key: &[u8]) -> Option<&[u8]> {
 #[inline]
 pub fn inbox_of(key: &[u8]) -> Option<&[u8]> {
     partition_of(key).filter(|partition| key.get(partition.len()) == Some(&INBOX))
+}
+
+/// The common prefix of a database's journals. With the oid of a table, it is that of the parts in the table's
+/// zone. The oid of one of its partitions, or 0, may follow.
+pub fn journal_prefix(database: u32, oids: &[u32]) -> Key {
+    let mut key = index_prefix(JOURNALS, database);
+    if !oids.is_empty() {
+        key.extend(JOURNAL_OF_A_TABLE);
+        key.extend(oids.iter().flat_map(|oid| oid.to_be_bytes()));
+    }
+    key
+}
+
+/// The database of a key among the journals, and the table in whose zone it lies.
+pub fn journal_of(key: &[u8]) -> Option<(u32, Option<u32>)> {
+    let (database, rest) = key.get(5..).filter(|_| table_of(key) == Some(JOURNALS))?.split_first_chunk()?;
+    let table = rest.strip_prefix(&JOURNAL_OF_A_TABLE).and_then(<[u8]>::first_chunk);
+    Some((u32::from_be_bytes(*database), table.map(|oid| u32::from_be_bytes(*oid))))
+}
+
+/// The length of a key's [`index_prefix`], or of its whole [`journal_prefix`]. Bytes of columns follow.
+pub fn prefix_bytes(key: &[u8]) -> usize {
+    let oids = if matches!(journal_of(key), Some((_, Some(_)))) { JOURNAL_OF_A_TABLE.len() + 8 } else { 0 };
+    key.len().min(crate::limits::INDEX_PREFIX_BYTES + oids)
 }
 
 /// The key that parts system and catalog (shard 1) from user tables (shard 2).

@@ -9,13 +9,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
 use isochrone_base::changes::{self as raw, Position};
 use isochrone_base::memory::Account;
-use isochrone_base::{Bytes, ShardId, Timestamp, bank, keyspace, varint};
+use isochrone_base::{Bytes, ShardId, Timestamp, bank, keyspace};
 use isochrone_catalog::{CatalogSnapshot, codec, store};
 use isochrone_gateway::journal::Entry;
-use isochrone_kv::buffer::Head;
+use isochrone_kv::buffer::{Head, Stream};
 use isochrone_kv::changes::WindowRequest;
 use isochrone_log::journal::{self, Checkpoint};
 use isochrone_log::lsn::{Lsn, time_of};
@@ -24,6 +23,7 @@ use isochrone_log::windows::{SharedWindow, SharedWindows};
 use isochrone_types::Error;
 
 use crate::event::{Scope, Wanted, changed_catalog, gone};
+use crate::parts::Parts;
 use crate::{Change, Consumer, Op, Table};
 
 /// What is known of a transaction at its beginning.
@@ -91,7 +91,7 @@ impl Tables {
     }
 }
 
-fn damaged(how: &str) -> Error {
+pub(crate) fn damaged(how: &str) -> Error {
     Error::corrupted(format!("a transaction's journal {how}"))
 }
 
@@ -117,8 +117,11 @@ pub(crate) struct Journals {
     open: Option<(Transaction, Lsn)>,
     /// Its own catalog, if it has changed it.
     own: Option<Tables>,
-    /// Its bytes that are not decoded yet.
-    stream: BytesMut,
+    /// Its bytes that are not decoded yet, if it has one part, and if it has several.
+    stream: Stream,
+    parts: Option<Parts>,
+    /// The old row of the update that follows.
+    departed: Option<[Bytes; 2]>,
     memory: Account,
 }
 
@@ -143,7 +146,9 @@ impl Journals {
             definitions: Vec::new(),
             open: None,
             own: None,
-            stream: BytesMut::new(),
+            stream: Stream::default(),
+            parts: None,
+            departed: None,
             memory: consumer.settings.memory.account(),
         })
     }
@@ -158,7 +163,14 @@ impl Journals {
         loop {
             tokio::task::coop::consume_budget().await;
             self.consumer.settings.interrupt.check()?;
-            if let Some(entry) = self.next_entry() {
+            let entry = match &mut self.parts {
+                Some(parts) if parts.is_complete() => {
+                    self.memory.set(parts.held())?;
+                    Some(Box::pin(parts.next(&**self.consumer.db.store())).await.map_err(gone)?)
+                }
+                _ => self.stream.next_entry()?.map(|(_, entry)| entry),
+            };
+            if let Some(entry) = entry {
                 match self.decode(entry)? {
                     None => continue,
                     record => return Ok(record),
@@ -214,14 +226,20 @@ impl Journals {
             return Ok(None);
         }
         let (Some(mut bytes), mut begun) = (change.new.clone(), None) else { return Ok(None) };
-        if journal::is_head(change) {
+        if journal::begins_part(change) {
             let head;
             (head, bytes) = Head::decode(bytes)?;
-            begun = self.begin(&change.at, head)?;
+            if let Some(head) = head {
+                begun = self.begin(&change.at, head)?;
+            }
+            if let Some(parts) = &mut self.parts {
+                parts.add(&change.at, &bytes);
+                self.memory.set(parts.held())?;
+            }
         }
-        if self.open.is_some() {
-            self.stream.extend_from_slice(&bytes);
-            self.memory.set(self.stream.len())?;
+        if self.open.is_some() && self.parts.is_none() {
+            self.stream.extend(&bytes);
+            self.memory.set(self.stream.held())?;
         }
         Ok(begun)
     }
@@ -236,30 +254,25 @@ impl Journals {
         let origin = (!head.label.is_empty()).then(|| Origin::decode(head.label)).transpose()?;
         let transaction = Transaction { ts: at.ts, txn: at.writer, begin, commit, origin };
         self.open = Some((transaction.clone(), begin));
+        self.parts = (head.other_parts > 0).then(|| Parts::new(at.ts, head.other_parts.saturating_add(1)));
         Ok(Some(transaction))
-    }
-
-    /// The next entry, if the stream has all of it.
-    fn next_entry(&mut self) -> Option<Bytes> {
-        let head = &self.stream[..self.stream.len().min(5)];
-        let (length, digits) = varint::split(head).map(|(n, rest)| (n as usize, head.len() - rest.len()))?;
-        (self.stream.len() >= digits + length).then(|| {
-            self.stream.advance(digits);
-            self.stream.split_to(length).freeze()
-        })
     }
 
     fn decode(&mut self, entry: Bytes) -> Result<Option<Record>, Error> {
         let (transaction, last) = self.open.as_mut().ok_or_else(|| damaged("goes on after its end"))?;
         if entry.is_empty() {
-            (self.open, self.own) = (None, None);
+            (self.open, self.own, self.parts) = (None, None, None);
             return Ok(Some(Record::Commit));
         }
         *last = if bank::has("changes-share-a-position") { transaction.begin } else { *last }.next();
         let (lsn, tables) = (*last, self.own.as_mut().unwrap_or(&mut self.committed));
         let (oid, op, old, new) = match Entry::decode(entry)? {
             Entry::Insert(oid, new) => (oid, Op::Insert, None, Some(new)),
-            Entry::Update(oid, old, new) => (oid, Op::Update, old, Some(new)),
+            Entry::Update(oid, old, new) => (oid, Op::Update, old.or(self.departed.take()), Some(new)),
+            Entry::Departure(_, old) => {
+                self.departed = Some(old);
+                return Ok(None);
+            }
             Entry::Delete(oid, old) => (oid, Op::Delete, Some(old), None),
             Entry::Message(is_transactional, parts) => {
                 return Ok(Some(Record::Action(lsn, Action::Message(is_transactional, parts))));

@@ -19,6 +19,7 @@ mod json;
 mod net_effects;
 mod origins;
 mod pace;
+mod parts;
 mod pgoutput;
 pub mod plugin;
 pub mod publisher;

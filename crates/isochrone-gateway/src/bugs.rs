@@ -31,6 +31,12 @@ isochrone_base::bugs! {
     "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";
     "slot-begins-during-a-leap" [SIM45] "a slot's journals begin only after a leap of the clock";
+    "journal-ignores-zones" [SIM94] "the journal of a pinned table lies in the zone of its database";
+    "moved-row-is-one-entry" [SIM94] "the journal of a row's new partition gets its old values";
+    "departure-names-a-pinned-key" [SIM94] "the mark that a moved row leaves behind has its new key";
+    "statistics-leave-their-zone" [SIM94] "a table's statistics are stored where its rows may not be";
+    "job-keeps-a-pinned-value" [SIM94] "the record of a job keeps an error that quotes a pinned row";
+    "topic-ignores-its-table" [SIM94] "a change topic does not have the zone of its table";
     "past-keeps-old-privileges" [PT1] "a dropped table is read with the privileges that it once had";
     "past-reads-a-dropped-index" [PT2] "a read of the past uses an index whose entries are cleared";
     "past-ignores-a-purge" [PT2] "a read of the past does not look whether its rows were cleared";

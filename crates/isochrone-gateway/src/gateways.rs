@@ -196,6 +196,10 @@ impl Gateway for DatabaseGateway {
         crate::placement::first_column_bytes(&self.0.upgrade()?.catalog().current(), key)
     }
 
+    fn confined_keys(&self, keys: &[&[u8]]) -> Vec<bool> {
+        self.0.upgrade().map_or_else(|| vec![true; keys.len()], |db| db.confined_keys(keys))
+    }
+
     fn spans(
         &self,
         of: Vec<isochrone_placement::Target>,

@@ -8,6 +8,7 @@
 
 mod entry;
 mod switch;
+pub(crate) mod zones;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -55,38 +56,28 @@ impl<'a> Journal<'a> {
         db.journals.is_on(database).then_some(Journal { db, database })
     }
 
-    /// The same, for the rows of a table.
+    /// The same, for the rows of a table of this catalog.
     #[inline]
-    pub fn of_table(db: &'a Database, database: u32, table: &TableDescriptor) -> Option<Journal<'a>> {
-        Journal::of(db, database).filter(|_| table.is_publishable())
+    pub fn of_table(
+        db: &'a Database,
+        catalog: &CatalogSnapshot,
+        table: &TableDescriptor,
+    ) -> Option<TableJournal<'a>> {
+        let journal = Journal::of(db, catalog.database).filter(|_| table.is_publishable())?;
+        Some(journal.for_table(catalog, table))
     }
 
-    /// Appends an entry.
+    /// Writes the changes of one table.
+    pub fn for_table(self, catalog: &CatalogSnapshot, table: &TableDescriptor) -> TableJournal<'a> {
+        TableJournal { journal: self, owner: zones::owner(self.db, catalog, table) }
+    }
+
+    /// Appends an entry that holds no row. It joins the part of the entry before it.
     pub fn append(self, txn: &mut dyn KvTxn, entry: &Entry<&[u8]>) -> Result<(), Error> {
+        debug_assert!(entry.row_key().is_none(), "JN6: rows go through the journal of their table");
         let id = txn.id();
-        txn.journal(&|| journal::key(&**self.db.store(), self.database, id, entry.row_key()), &entry.encode())
+        txn.journal(None, &|| journal::key(&**self.db.store(), self.database, id, None), &entry.encode())
             .map_err(kv_error)
-    }
-
-    /// Appends an update, with the old row if a consumer may look at more than its unchanged key.
-    pub fn update(
-        self,
-        txn: &mut dyn KvTxn,
-        rows: &RowCodec,
-        (old_key, old): (&[u8], &[Datum]),
-        new: [&[u8]; 2],
-    ) -> Result<(), Error> {
-        let table = rows.table();
-        let needs_old = old_key != new[0]
-            || table.has_row_id()
-            || table.primary.sort_keys.is_some()
-            // It may be published with the identity and the filters of an ancestor.
-            || table.partition_of().is_some()
-            || table.replication.identity != Identity::Default
-            || table.replication.listings.values().any(|listing| listing.filter.is_some())
-            || table.primary.columns.iter().filter_map(|(id, _)| table.column(*id)).any(|c| key_loses(c.ty));
-        let old = needs_old.then(|| rows.unchecked_value(old));
-        self.append(txn, &Entry::Update(table.oid, old.as_ref().map(|value| [old_key, value]), new))
     }
 
     /// Appends a write to the catalog, so that later entries are decoded under it.
@@ -99,6 +90,60 @@ impl<'a> Journal<'a> {
             // Comments and privileges.
             _ => Ok(()),
         }
+    }
+}
+
+/// Writes the changes of a table's rows to the parts of the journal that lie in their zones.
+#[derive(Clone, Copy)]
+pub struct TableJournal<'a> {
+    journal: Journal<'a>,
+    /// See [`zones::owner`].
+    owner: Option<u32>,
+}
+
+impl TableJournal<'_> {
+    /// Appends an entry about the table.
+    pub fn append(
+        self,
+        txn: &mut dyn KvTxn,
+        table: &TableDescriptor,
+        entry: &Entry<&[u8]>,
+    ) -> Result<(), Error> {
+        let Some(row) = entry.row_key() else { return self.journal.append(txn, entry) };
+        let (Journal { db, database }, id) = (self.journal, txn.id());
+        let oids = zones::part_of(self.owner, table, row);
+        let key = || match oids {
+            Some(oids) => journal::key_in_zone(database, &oids, id, row),
+            None => journal::key(&**db.store(), database, id, Some(row)),
+        };
+        let part = oids.map_or(0, |[table, partition]| u64::from(table) << 32 | u64::from(partition));
+        txn.journal(Some(part), &key, &entry.encode()).map_err(kv_error)
+    }
+
+    /// Appends an update, with the old row if a consumer may look at more than its unchanged key.
+    pub fn update(
+        self,
+        txn: &mut dyn KvTxn,
+        rows: &RowCodec,
+        (old_key, old): (&[u8], &[Datum]),
+        new: [&[u8]; 2],
+    ) -> Result<(), Error> {
+        let table = rows.table();
+        let part = |key| zones::part_of(self.owner, table, key);
+        if old_key != new[0] && part(old_key) != part(new[0]) && !bank::has("moved-row-is-one-entry") {
+            self.append(txn, table, &Entry::Departure(table.oid, [old_key, &rows.unchecked_value(old)]))?;
+            return self.append(txn, table, &Entry::Update(table.oid, None, new));
+        }
+        let needs_old = old_key != new[0]
+            || table.has_row_id()
+            || table.primary.sort_keys.is_some()
+            // It may be published with the identity and the filters of an ancestor.
+            || table.partition_of().is_some()
+            || table.replication.identity != Identity::Default
+            || table.replication.listings.values().any(|listing| listing.filter.is_some())
+            || table.primary.columns.iter().filter_map(|(id, _)| table.column(*id)).any(|c| key_loses(c.ty));
+        let old = needs_old.then(|| rows.unchecked_value(old));
+        self.append(txn, table, &Entry::Update(table.oid, old.as_ref().map(|value| [old_key, value]), new))
     }
 }
 

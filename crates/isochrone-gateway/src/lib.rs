@@ -16,6 +16,7 @@ pub mod catalog_cache;
 mod catalog_update;
 pub mod cleanup;
 pub mod commits;
+pub mod copies;
 pub mod cut_off;
 pub mod database;
 pub mod defaults;

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
-use isochrone_base::{KeyRange, keyspace};
+use isochrone_base::{KeyRange, bank, keyspace};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_placement::{Spans, TableRef, Target};
 use isochrone_types::key::decode_key;
 
 use crate::dropped::Dropped;
+use crate::journal;
 
 /// See [`isochrone_kv::Gateway::first_column_bytes`].
 pub(crate) fn first_column_bytes(root: &CatalogSnapshot, key: &[u8]) -> Option<usize> {
@@ -32,6 +33,18 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>
         let tables = catalogs.flat_map(move |c| c.subtree(of.oid).into_iter().map(move |table| (c, table)));
         tables.filter(move |(_, table)| table.oid == of.oid || table.partition_of().is_some())
     };
+    // So does that of any table cover its change topics, and those of its partitions.
+    let topics = |of: TableRef| {
+        let catalogs = root.everywhere().filter(move |c| c.database == of.database);
+        let is_fed = move |c: &CatalogSnapshot, source: u32| {
+            let mut above = c.table_by_oid(source).into_iter().flat_map(|e| c.partition_ancestors(&e.table));
+            (source == of.oid || above.any(|table| table.oid == of.oid))
+                && !bank::has("topic-ignores-its-table")
+        };
+        let fed = catalogs
+            .flat_map(move |c| c.topics().filter(move |t| t.topic_source().is_some_and(|s| is_fed(c, s))));
+        fed.map(|topic| topic.table_id)
+    };
     let table =
         |id: u32| KeyRange::new(keyspace::table_prefix(id), keyspace::table_prefix(id.saturating_add(1)));
     let spans = |target| match target {
@@ -42,13 +55,14 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>
                 .flat_map(|c| c.tables().map(|t| (t.table_id, c.database)))
                 .chain(dropped.iter().map(|t| (t.table_id, t.database)))
                 .collect();
-            let ends = all.keys().copied().skip(1).chain([u32::MAX]);
+            let ends = all.keys().copied().skip(1).chain([keyspace::TEMPORARY_TABLES.start]);
             let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
-            own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start)).collect()
+            let tables = own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start));
+            tables.chain([table(keyspace::LARGE_OBJECTS + oid)]).collect()
         }
         Target::Table(of) => {
             let kept = dropped.iter().filter(|t| t.zones().any(|zone| zone == target)).map(|t| t.table_id);
-            covered(of).map(|(_, member)| member.table_id).chain(kept).map(table).collect()
+            covered(of).map(|(_, member)| member.table_id).chain(kept).chain(topics(of)).map(table).collect()
         }
         Target::Index(of, index) => {
             let ids = covered(of).filter_map(|(catalog, member)| {
@@ -67,5 +81,6 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>
         }),
         Target::Cluster | Target::Node(_) => Vec::new(),
     };
-    of.into_iter().map(|target| (target, spans(target))).collect()
+    let with_journals = |target| [spans(target), journal::zones::spans(root, dropped, target)].concat();
+    of.into_iter().map(|target| (target, with_journals(target))).collect()
 }

@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::version::STATISTICS;
-use isochrone_base::{Key, Timestamp};
+use isochrone_base::{Key, Timestamp, bank};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::statistics::{TableStatistics, codec};
 use isochrone_kv::{self as kv, BoxFuture, Isolation, KvTxn, Lock, TxnOptions};
 use tracing::debug;
 
+use crate::copies;
 use crate::database::Database;
 use crate::messages::Message;
 use crate::services::Services;
@@ -136,7 +137,7 @@ pub fn save<'a>(
             return Ok(());
         }
         // Partitions may keep their rows in a region, and the record has values from all of them.
-        let is_stored = table.primary.partitions == Default::default();
+        let is_stored = table.primary.partitions == Default::default() && stays_home(db, table);
         let writes =
             if is_stored { is_worth_writing(old.as_ref(), new, cause, store.now()) } else { old.is_some() };
         if writes {
@@ -153,6 +154,14 @@ pub fn save<'a>(
             within(db, SAVE_WAIT_MAX, work).await;
         }
     })
+}
+
+/// CY1.
+fn stays_home(db: &Database, table: &TableDescriptor) -> bool {
+    let (policy, root) = (db.policy(), db.catalog().current());
+    let mut owners = root.everywhere().filter(|catalog| catalog.table_by_key_id(table.table_id).is_some());
+    owners.all(|catalog| copies::may_hold(&policy, catalog, table.oid, &key(table.table_id)))
+        || bank::has("statistics-leave-their-zone")
 }
 
 fn is_worth_writing(

@@ -19,7 +19,7 @@ use std::ops::Bound;
 use isochrone_base::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 
-pub use self::journal::Head;
+pub use self::journal::{Head, Stream};
 use crate::key_map::KeyMap;
 use crate::{Error, Page, Savepoint, ScanOptions};
 
@@ -169,7 +169,7 @@ impl WriteBuffer {
 
     /// Marks the current state. A mark taken before anything was written is free.
     pub fn savepoint(&mut self) -> Savepoint {
-        self.end_chunk();
+        self.end_chunks();
         self.marked = true;
         Savepoint { writes: self.last, locks: 0 }
     }

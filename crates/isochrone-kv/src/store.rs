@@ -47,6 +47,11 @@ pub trait Gateway: Send + Sync {
     fn first_column_bytes(&self, _key: &[u8]) -> Option<usize> {
         None
     }
+    /// For each key, whether its zone forbids some of the nodes that may store the others. The empty key stands
+    /// for any zone. The answer is empty if no zone is pinned.
+    fn confined_keys(&self, _keys: &[&[u8]]) -> Vec<bool> {
+        Vec::new()
+    }
     /// The keys that each of these has now; none for what does not exist.
     fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
         Box::pin(std::future::ready(Ok(Spans::new())))

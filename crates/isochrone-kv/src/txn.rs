@@ -211,9 +211,10 @@ pub trait KvTxn: Send {
     fn row_id(&mut self, table: u32, number: i64) -> i64;
     /// Would [`Write::Edit`] save a round trip for this key? Only if another node leads it.
     fn takes_edit(&self, key: &[u8]) -> bool;
-    /// Appends an entry, which is not empty, to the transaction's journal. That is a list which commits with
-    /// the writes, under the key that the first call gives. A rollback to a savepoint shortens it.
-    fn journal(&mut self, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error>;
+    /// Appends an entry, whose first byte is not 0, to the transaction's journal. That is a list which commits
+    /// with the writes. A rollback to a savepoint shortens it. Each `part` lies under the key that its first call
+    /// gives; `None` stands for the part of the last entry, or else for part 0.
+    fn journal(&mut self, part: Option<u64>, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error>;
     /// Sets what a reader of the journal learns before its entries. Without entries so far, it does nothing.
     fn label_journal(&mut self, label: Bytes);
     /// Frees the rows and the writes of a temporary table that no rollback can bring back. Reads of it fail from now on.

@@ -19,34 +19,46 @@ use isochrone_types::store_error::kv_error;
 
 use crate::lsn::Lsn;
 
-const HEAD_KEY_BYTES: usize = INDEX_PREFIX_BYTES + 4 + 8 + 8;
+/// What follows the prefix in the key of a part.
+const NAME_BYTES: usize = 4 + 8 + 8;
 /// No journal's LSNs reach further ahead of its commit, unless four billion changes commit within this time.
 const REACH_US: u64 = 1_000_000;
 const WINDOW_BYTES: usize = 4 << 20;
 
 /// The keys of a database's journals.
 pub fn span(database: u32) -> KeyRange {
-    KeyRange::prefix(&keyspace::index_prefix(keyspace::JOURNALS, database))
+    KeyRange::prefix(&keyspace::journal_prefix(database, &[]))
 }
 
-/// The key of a new journal. It begins like the key of its first row, so that placement can keep the two in
-/// one shard. Without a row, and before cluster version 4, each gateway writes in a range of its own.
+/// The key of a journal's part in the zone of its database. Without a row, and before cluster version 4, each
+/// gateway writes in a range of its own.
 pub fn key(store: &dyn KvStore, database: u32, txn: TxnId, row: Option<&[u8]>) -> Key {
-    let mut key = keyspace::index_prefix(keyspace::JOURNALS, database);
-    if let Some(row) = row.filter(|_| store.has_version(version::RANGE_SETS)) {
-        key.extend(row.iter().skip(INDEX_PREFIX_BYTES).take(keyspace::JOURNAL_ROW_BYTES));
-        key.extend(txn.to_bytes());
-        key.resize(HEAD_KEY_BYTES, 0);
-    } else {
+    let by_row = row.filter(|_| store.has_version(version::RANGE_SETS));
+    let by_row = by_row.map(|row| key_in_zone(database, &[], txn, row));
+    // A few rows begin like the keys in the zones of tables.
+    by_row.filter(|key| keyspace::prefix_bytes(key) == INDEX_PREFIX_BYTES).unwrap_or_else(|| {
+        let mut key = keyspace::journal_prefix(database, &[]);
         key.extend(store.node().0.to_be_bytes());
         key.extend([store.now().0, txn.0 as u64].map(u64::to_be_bytes).as_flattened());
-    }
+        key
+    })
+}
+
+/// The key of a journal's part in the zone with these oids. It goes on like the key of its first row, so that
+/// placement can keep the two in one shard.
+pub fn key_in_zone(database: u32, oids: &[u32], txn: TxnId, row: &[u8]) -> Key {
+    let mut key = keyspace::journal_prefix(database, oids);
+    let length = key.len() + NAME_BYTES;
+    key.extend(row.iter().skip(INDEX_PREFIX_BYTES).take(keyspace::JOURNAL_ROW_BYTES));
+    key.extend(txn.to_bytes());
+    key.resize(length, 0);
     key
 }
 
-/// Does this change in a [`span`] begin a journal?
-pub fn is_head(change: &Change) -> bool {
-    change.at.kind == ChangeKind::Insert && change.at.key.len() == HEAD_KEY_BYTES
+/// Does this change in a [`span`] begin a part of a journal?
+pub fn begins_part(change: &Change) -> bool {
+    let key = &change.at.key;
+    change.at.kind == ChangeKind::Insert && key.len() == keyspace::prefix_bytes(key) + NAME_BYTES
 }
 
 /// A place between two timestamps at which reading can begin.
@@ -84,11 +96,12 @@ impl Checkpoint {
                 bytes_max: WINDOW_BYTES,
             };
             let window = store.changes(request).await.map_err(kv_error)?;
-            for (_, change) in window.changes.iter().filter(|(_, change)| is_head(change)) {
+            for (_, change) in window.changes.iter().filter(|(_, change)| begins_part(change)) {
+                let (Some(head), _) = Head::decode(change.new.clone().unwrap_or_default())? else { continue };
                 if change.at.ts > self.ts {
                     self = Checkpoint { ts: change.at.ts, ..next };
                 }
-                next.number(change.at.ts, &Head::decode(change.new.clone().unwrap_or_default())?.0);
+                next.number(change.at.ts, &head);
                 if next.end > end {
                     return Ok(self);
                 }

@@ -23,6 +23,8 @@ pub const ZONE_SETTINGS: [(&str, &str); 8] = [
     ("voter_constraints", "[]"),
     ("global_reads", "false"),
 ];
+/// The settings of a zone that say where its rows are. Only such a zone has journals of its own.
+const PLACING: [&str; 3] = ["constraints", "lease_preferences", "voter_constraints"];
 /// The default of `range_max_bytes` where every node has every shard. There are no bytes to balance, and
 /// commits in one shard take one log entry.
 const BYTES_MAX_FEW_NODES: u64 = 512 << 20;
@@ -156,6 +158,30 @@ impl Settings {
         all.retain(|target| !matches!(target, Target::Cluster | Target::Node(_)));
         all.dedup();
         all
+    }
+
+    /// Does the zone of a table, or of one of its indexes or partitions, say where its keys are?
+    pub fn places(&self, table: TableRef) -> bool {
+        let zones = [
+            (Target::Table(table), Target::Table(table)),
+            (Target::Index(table, 0), Target::Index(table, u32::MAX)),
+            (Target::Partition(table, 0), Target::Partition(table, u32::MAX)),
+        ];
+        zones.into_iter().any(|(first, last)| {
+            let mut own =
+                self.0.range((first, String::new())..).take_while(|((target, _), _)| *target <= last);
+            own.any(|((_, name), _)| PLACING.contains(&name.as_str()))
+        })
+    }
+
+    /// The databases in which any zone says that.
+    fn placed_databases(&self) -> BTreeSet<u32> {
+        let database = |(target, ..): (Target, &str, &str)| match target {
+            Target::Database(oid) => Some(oid),
+            Target::Table(of) | Target::Index(of, _) | Target::Partition(of, _) => Some(of.database),
+            Target::Cluster | Target::Node(_) => None,
+        };
+        self.iter().filter(|(_, name, _)| PLACING.contains(name)).filter_map(database).collect()
     }
 
     /// Takes those of `defaults` that are not set here.
@@ -423,12 +449,20 @@ impl Policy {
         {
             alike.sort_by_key(|(target, ..)| std::cmp::Reverse(spans.get(target).map_or(0, Vec::len)));
         }
+        // Journals that no zone places need no shards of their own.
+        let placed = settings.placed_databases();
+        let is_used = |span: &&KeyRange| match keyspace::journal_of(&span.start) {
+            Some((database, Some(oid))) => settings.places(TableRef { database, oid }),
+            Some((database, None)) => placed.contains(&database),
+            None => true,
+        };
         for (target, name, value) in widest_first {
             for span in spans
                 .get(&target)
                 .into_iter()
                 .flatten()
                 .filter(|s| s.start >= keyspace::first_user_key() && s.start < s.end)
+                .filter(is_used)
             {
                 for key in [&span.start, &span.end] {
                     policy.zones.insert(key.clone(), policy.zone(key).clone());

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::range::prefix_end;
 use isochrone_base::{Key, KeyRange, RangeSet, keyspace};
 
@@ -32,7 +31,7 @@ pub struct Access {
 
 impl Access {
     pub(crate) fn index(&self) -> &[u8] {
-        &self.key[..INDEX_PREFIX_BYTES.min(self.key.len())]
+        &self.key[..keyspace::prefix_bytes(&self.key)]
     }
 
     fn tenant(&self) -> &[u8] {
@@ -113,7 +112,7 @@ fn drop_shared_journals(samples: &mut [Sample]) {
         }
     }
     let is_shared = |key: &Key| {
-        key.get(..INDEX_PREFIX_BYTES + keyspace::JOURNAL_ROW_BYTES)
+        key.get(..keyspace::prefix_bytes(key) + keyspace::JOURNAL_ROW_BYTES)
             .is_some_and(|place| shared.contains(place))
     };
     samples.iter_mut().for_each(|sample| sample.keys.retain(|access| !is_shared(&access.key)));

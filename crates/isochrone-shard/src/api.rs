@@ -75,7 +75,7 @@ pub enum Mode {
 pub struct PieceRef {
     /// Its number.
     pub piece: PieceNo,
-    /// The key that finds it: its first written key.
+    /// The key that finds it: its first written key, or an earlier one in the same range of its shard (CM9).
     pub key: Key,
 }
 

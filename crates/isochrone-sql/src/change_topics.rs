@@ -110,7 +110,7 @@ async fn work(frontend: Arc<Frontend>, id: Id, opened: Option<oneshot::Sender<()
                     sqlstate = error.sqlstate.code(),
                     "a change topic is held up: see isochrone.jobs"
                 );
-                return id.note_error(db, Some(&error)).await;
+                return id.note_error(db, Some(&db.storable_error(id.0, table.topic_source(), &error))).await;
             }
             _ => {}
         }

@@ -2,6 +2,7 @@
 
 isochrone_base::bugs! {
     "gone-is-abort" [T3 SIM3 T1] "an anchor that has forgotten is reported as ABORT";
+    "piece-found-by-its-row" [SIM94] "the records of a commit store the keys of rows in other regions";
     "held-back-load-gives-up" [TH10] "a batch of a bulk write fails when its leader holds it back";
     "silence-is-abort" [T3 SIM3] "an anchor that does not answer is reported as ABORT";
     "no-record-is-abort" [T1 T2 SIM2 SIM7]

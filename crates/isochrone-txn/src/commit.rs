@@ -30,6 +30,7 @@
 //! Failure: a dropped future goes on in the background (R19). What a background part cannot finish within its
 //! bounds is left to recovery (R18). Locks are given back in any case: they are memory and prove nothing.
 
+pub(crate) mod find_keys;
 mod follow_ups;
 mod plan;
 
@@ -435,6 +436,11 @@ fn first_key(piece: &Piece) -> &Key {
     &piece.writes.first().expect("a piece has at least one write").key
 }
 
+/// The key by which a piece is found (CM9).
+pub(crate) fn find_key(piece: &Piece) -> &Key {
+    piece.pieces.iter().find(|p| p.piece == piece.piece).map_or(first_key(piece), |own| &own.key)
+}
+
 fn piece_ids(piece: &Piece) -> Vec<PieceId> {
     let id = |p: &PieceRef| PieceId {
         txn: piece.txn,
@@ -448,7 +454,8 @@ fn piece_ids(piece: &Piece) -> Vec<PieceId> {
 /// Is the piece, or what it validates, no longer within one shard (CM2)?
 pub(crate) fn moved(coordinator: &Coordinator, piece: &Piece) -> bool {
     let shard = coordinator.client.shard_ranges(first_key(piece));
-    let inside = piece.writes.iter().all(|w| shard.contains(&w.key))
+    let inside = shard.contains(find_key(piece))
+        && piece.writes.iter().all(|w| shard.contains(&w.key))
         && piece.validate.iter().all(|s| shard.contains_range(&s.range));
     !inside
 }

@@ -17,7 +17,7 @@ use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{RangeSet, Timestamp, TxnId, bank};
 use isochrone_clock::Hlc;
 use isochrone_env::{Random, Timer};
-use isochrone_kv::Error;
+use isochrone_kv::{Error, Gateway};
 use isochrone_shard::api::{self, BoxFuture, ReadSpan, ShardClient};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -82,6 +82,7 @@ pub struct Coordinator {
     staging: Staging,
     pub(crate) window: CongestionWindow,
     gate: OnceLock<Arc<dyn WriteGate>>,
+    pub(crate) gateway: OnceLock<Arc<dyn Gateway>>,
     pub(crate) sampler: OnceLock<Arc<dyn AppendSampler>>,
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
@@ -119,6 +120,7 @@ impl Coordinator {
             window: CongestionWindow::new(config.staging.parallel),
             follow_ups: Default::default(),
             gate: OnceLock::new(),
+            gateway: OnceLock::new(),
             sampler: OnceLock::new(),
             broken: OnceLock::new(),
             commits: 0.into(),

@@ -31,7 +31,8 @@ use isochrone_shard::api::{
 };
 use isochrone_shard::{BODY_KEY_BYTES, BODY_KEYS_BYTES_MAX};
 
-use crate::commit::{Finish, GiveUp, Locks, moved, require_rows};
+use crate::commit::find_keys::find_keys;
+use crate::commit::{Finish, GiveUp, Locks, find_key, moved, require_rows};
 use crate::coordinator::{Coordinator, not_committed};
 use crate::heartbeat::Heartbeat;
 use crate::spill::STEP_ENTRIES;
@@ -50,7 +51,8 @@ const BYTES_PER_WAIT: usize = 4 << 20;
 /// A piece that is staged, or may be.
 struct Sent {
     id: PieceId,
-    last: Key,
+    /// Its first and its last key.
+    written: (Key, Key),
 }
 
 /// What was staged of a transaction. Dropped, it is aborted in the background (SG3).
@@ -67,7 +69,7 @@ impl Staged {
     /// The rest is up to `Finish`, which is heard from until the last piece is resolved.
     fn finish(&mut self, locks: Locks) -> Finish {
         let sent = std::mem::take(&mut self.sent);
-        let (ids, written) = sent.into_iter().map(|s| (s.id.clone(), (s.id.key, s.last))).unzip();
+        let (ids, written) = sent.into_iter().map(|s| (s.id, s.written)).unzip();
         Finish::new(self.coordinator.clone(), ids, written, locks).slowly(self.heartbeat.take())
     }
 }
@@ -162,7 +164,7 @@ async fn send(coordinator: Arc<Coordinator>, piece: Piece) -> Result<(usize, End
     let id = PieceId {
         txn: piece.txn,
         piece: piece.piece,
-        key: piece.writes[0].key.clone(),
+        key: find_key(&piece).clone(),
         deadline: piece.deadline,
     };
     let blocked = coordinator.answer(|| client.resolve(id.clone(), Decision::Abort), || false).await;
@@ -200,9 +202,12 @@ pub(crate) async fn stage(
             let writes = rest.cut(coordinator).await?;
             let (Some(first), Some(last)) = (writes.first(), writes.last()) else { break };
             let no = numbers.next().expect("there are more numbers than rows");
-            let own = PieceRef { piece: no, key: first.key.clone() };
-            let id = PieceId { txn, piece: no, key: first.key.clone(), deadline };
-            staged.sent.push(Sent { id, last: last.key.clone() });
+            // Every piece stores the anchor's key, and the anchor those of all.
+            let other = staged.sent.first().map_or(&[][..], |anchor| &anchor.written.0);
+            let key = find_keys(coordinator, &[&first.key, other]).next().expect("there is one for each");
+            let own = PieceRef { piece: no, key: key.clone() };
+            let id = PieceId { txn, piece: no, key, deadline };
+            staged.sent.push(Sent { id, written: (first.key.clone(), last.key.clone()) });
             let anchor = &staged.sent[0].id;
             if !anchored {
                 // Not only behind the answer: a session may wait for long until it is polled again.

@@ -376,6 +376,7 @@ impl KvStore for Store {
     }
 
     fn set_gateway(&self, handler: Arc<dyn Gateway>) {
+        let _only_the_first = self.coordinator.gateway.set(handler.clone());
         self.services.set_gateway(handler);
     }
 }

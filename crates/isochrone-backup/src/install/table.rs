@@ -142,23 +142,24 @@ impl TableCopy {
         ctx.state.made.insert(table.oid);
         ctx.write_table(table.clone())?;
         restore::clear_name(ctx, &then.snapshot, &old, table.oid).await?;
-        journal_rows(ctx, ctx.database.oid, &table).await.map(|()| table.oid)
+        let catalog = ctx.catalog();
+        journal_rows(ctx, &catalog, &table).await.map(|()| table.oid)
     }
 }
 
 /// Lets the slots of a database send the rows of a restored table.
 pub(super) async fn journal_rows(
     ctx: &mut DdlContext<'_>,
-    database: u32,
+    catalog: &isochrone_catalog::CatalogSnapshot,
     table: &TableDescriptor,
 ) -> Result<(), Error> {
-    let Some(journal) = Journal::of_table(ctx.db, database, table) else { return Ok(()) };
+    let Some(journal) = Journal::of_table(ctx.db, catalog, table) else { return Ok(()) };
     let mut rest = Some(index_range(table.table_id, 0));
     while let Some(range) = rest {
         let (page, _) = ctx.txn.peek_scan_newest(&range, PAGE).await.map_err(kv_error)?;
-        page.rows
-            .iter()
-            .try_for_each(|(key, value)| journal.append(ctx.txn, &Entry::Insert(table.oid, [key, value])))?;
+        page.rows.iter().try_for_each(|(key, value)| {
+            journal.append(ctx.txn, table, &Entry::Insert(table.oid, [key, value]))
+        })?;
         rest = page.rest;
         tokio::task::yield_now().await;
     }

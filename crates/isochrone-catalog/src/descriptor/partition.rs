@@ -24,6 +24,12 @@ pub struct Partition {
 }
 
 impl Partitions {
+    /// The oid of the one that has the entry whose key goes on with these bytes behind the index's prefix.
+    pub fn of(&self, columns: &[u8]) -> Option<u32> {
+        let all = self.list.iter().flat_map(|p| p.values.iter().map(|(_, key)| (key, p.oid)));
+        all.filter(|(key, _)| columns.starts_with(key)).max_by_key(|(key, _)| key.len()).map(|(_, oid)| oid)
+    }
+
     /// The keys of one of them, in the index with this prefix.
     pub fn spans(&self, prefix: &[u8], oid: u32) -> Vec<KeyRange> {
         let all = self.list.iter().flat_map(|p| p.values.iter().map(|(_, key)| (key, p.oid)));
@@ -64,6 +70,7 @@ mod tests {
                 _ => 2,
             };
             assert_eq!(Vec::from_iter((1..=3).filter(holds)), [expected], "{byte}");
+            assert_eq!(partitions.of(&[byte, 1]), Some(expected), "{byte}");
         }
         assert!(partitions.spans(&[7], 2).iter().all(|s| !s.contains(&[6, 255]) && !s.contains(&[8])));
     }

@@ -24,7 +24,7 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_exec::constraints::claims::{ANNOUNCED_KEYS_MAX, claim_entry, claim_row};
 use isochrone_exec::writes::moves::note_arrival;
-use isochrone_gateway::journal::{Entry, Journal};
+use isochrone_gateway::journal::{Entry, TableJournal};
 use isochrone_kv::{BatchRead, BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
@@ -156,9 +156,15 @@ impl Loader {
     }
 
     /// Notes a row as inserted by a client, unlike those of a rewrite.
-    pub fn journal(&self, row: &[Datum], journal: Journal<'_>, txn: &mut dyn KvTxn) -> Result<(), Error> {
+    pub fn journal(
+        &self,
+        row: &[Datum],
+        journal: TableJournal<'_>,
+        txn: &mut dyn KvTxn,
+    ) -> Result<(), Error> {
         let codec = &self.rows_codec;
-        journal.append(txn, &Entry::Insert(codec.table().oid, [&codec.key(row)?, &codec.value(row)?]))
+        let table = codec.table();
+        journal.append(txn, table, &Entry::Insert(table.oid, [&codec.key(row)?, &codec.value(row)?]))
     }
 
     /// Writes what was taken. `last`: nothing more comes.

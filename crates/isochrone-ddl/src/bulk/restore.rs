@@ -331,7 +331,7 @@ impl Earlier {
         let mut loader =
             Loader::new(ctx.store(), &new, Target::Fresh { empty: true }, &view, ctx.settings)?.creating();
         // All rows of a copy are new to slots.
-        let journal = Journal::of_table(ctx.db, ctx.database.oid, &new).filter(|_| oid != old.oid);
+        let journal = Journal::of_table(ctx.db, &ctx.catalog(), &new).filter(|_| oid != old.oid);
         sequences.begin_table((old, &self.names), (&new, &ctx.names()));
         // A primary key that came and went may have left the other kind of row id.
         let renumbered = old.columns.iter().zip(&new.columns).position(|(a, b)| a.hidden && a.ty != b.ty);

@@ -13,7 +13,7 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::{check_forms, check_room};
 use isochrone_catalog::{permissions, stamp};
 use isochrone_gateway::database::Database;
-use isochrone_gateway::journal::{Entry, Journal};
+use isochrone_gateway::journal::{Entry, Journal, TableJournal};
 use isochrone_kv::{Lock, Savepoint};
 use isochrone_plan::batch::{Batch, ROW_BYTES};
 use isochrone_plan::hierarchy::PartitionCheck;
@@ -234,9 +234,9 @@ pub(crate) fn check_violation(
 
 impl<'a> Exec<'a> {
     /// The journal that gets this table's changes.
-    pub(crate) fn journal(&self, writer: &TableWriter) -> Option<Journal<'a>> {
+    pub(crate) fn journal(&self, writer: &TableWriter) -> Option<TableJournal<'a>> {
         let names = self.catalog.names()?;
-        Journal::of_table(Database::of(names), names.snapshot.database, &writer.table)
+        Journal::of_table(Database::of(names), &names.snapshot, &writer.table)
     }
 
     /// Is an old row needed for more than its index entries? If it was left out and journals have begun since,
@@ -291,6 +291,10 @@ async fn move_row(
     let _wait = x.activity.waits_for(Wait::Row);
     x.txn.lock_soon(from, Lock::Delete).await.map_err(kv_error)?;
     claims::take_key(writer, to, new, x).await?;
+    let names = x.catalog.names();
+    if names.is_some_and(|names| !Database::of(names).may_name(&names.snapshot, &writer.table, [from, to])) {
+        return moves::note_departure(&mut *x.txn, &**x.store, from);
+    }
     moves::note_move(&mut *x.txn, &**x.store, from, to)
 }
 
@@ -319,6 +323,7 @@ pub(crate) async fn erase_row(
     if let Some(journal) = x.journal(writer).filter(|_| !old.is_empty()) {
         journal.append(
             &mut *x.txn,
+            &writer.table,
             &Entry::Delete(writer.table.oid, [&key, &writer.rows.unchecked_value(old)]),
         )?;
     }

@@ -78,7 +78,7 @@ async fn put_row(
         false => writer.rows.value(row)?,
     };
     if let Some(journal) = x.journal(writer) {
-        journal.append(&mut *x.txn, &Entry::Insert(writer.table.oid, [&key, &value]))?;
+        journal.append(&mut *x.txn, &writer.table, &Entry::Insert(writer.table.oid, [&key, &value]))?;
     }
     x.txn.put(key, Some(value)).map_err(kv_error)?;
     x.activity.tally().of(writer.table.oid, isochrone_sched::tally::TABLE).inserted += 1;

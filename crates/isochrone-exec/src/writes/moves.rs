@@ -81,7 +81,8 @@ pub(crate) fn note_move(
     }
 }
 
-/// MV1, for a row that has gone to another partition. Nobody follows it there.
+/// MV1, for a row that has gone to another partition, or to a key that is pinned elsewhere. Nobody follows it
+/// there.
 pub(crate) fn note_departure(txn: &mut dyn KvTxn, store: &dyn KvStore, from: &[u8]) -> Result<(), Error> {
     if from.len() + HEAD_BYTES > KEY_BYTES_MAX {
         return Err(Error::unsupported("moving a row with such a long primary key to another partition"));

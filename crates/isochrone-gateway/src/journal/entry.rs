@@ -12,6 +12,8 @@ pub enum Entry<B> {
     Update(u32, Option<[B; 2]>, [B; 2]),
     /// The same with the old row only.
     Delete(u32, [B; 2]),
+    /// The old row of the next entry, which is an update that moves it to another part of the journal.
+    Departure(u32, [B; 2]),
     /// The oids of the tables of one TRUNCATE, and its options as pgoutput numbers them.
     Truncate(Vec<u32>, u8),
     /// A logical message: whether it is part of a transaction, its prefix and its content.
@@ -24,9 +26,10 @@ impl Entry<&[u8]> {
     /// The key of the row that it changes.
     pub(super) fn row_key(&self) -> Option<&[u8]> {
         match self {
-            Entry::Insert(_, [key, _]) | Entry::Update(_, _, [key, _]) | Entry::Delete(_, [key, _]) => {
-                Some(key)
-            }
+            Entry::Insert(_, [key, _])
+            | Entry::Update(_, _, [key, _])
+            | Entry::Delete(_, [key, _])
+            | Entry::Departure(_, [key, _]) => Some(key),
             Entry::Truncate(..) | Entry::Message(..) | Entry::Definition(..) => None,
         }
     }
@@ -37,6 +40,7 @@ impl Entry<&[u8]> {
             Entry::Update(oid, None, new) => (b'U', *oid, [new, &[]]),
             Entry::Update(oid, Some(old), new) => (b'O', *oid, [old, new]),
             Entry::Delete(oid, old) => (b'D', *oid, [old, &[]]),
+            Entry::Departure(oid, old) => (b'B', *oid, [old, &[]]),
             Entry::Truncate(_, options) => (b'T', (*options).into(), [&[]; 2]),
             Entry::Message(is_transactional, parts) => (b'M', (*is_transactional).into(), [parts, &[]]),
             Entry::Definition(oid, row) => (b'C', *oid, [std::slice::from_ref(row), &[]]),
@@ -64,6 +68,7 @@ impl Entry<Bytes> {
             (b'U', oid) => Entry::Update(oid, None, pair(r)?),
             (b'O', oid) => Entry::Update(oid, Some(pair(r)?), pair(r)?),
             (b'D', oid) => Entry::Delete(oid, pair(r)?),
+            (b'B', oid) => Entry::Departure(oid, pair(r)?),
             (b'T', options @ 0..4) => {
                 Entry::Truncate((0..r.count(1)?).map(|_| r.u32()).collect::<Result<_, _>>()?, options as u8)
             }
@@ -79,13 +84,14 @@ impl Entry<Bytes> {
 mod tests {
     use super::*;
 
-    fn samples<B: From<&'static [u8]>>() -> [Entry<B>; 7] {
+    fn samples<B: From<&'static [u8]>>() -> [Entry<B>; 8] {
         let row = |value: &'static [u8]| [&b"key"[..], value].map(B::from);
         [
             Entry::Insert(16_384, row(b"")),
             Entry::Update(1, None, row(b"new")),
             Entry::Update(1, Some(row(b"old")), row(b"new")),
             Entry::Delete(u32::MAX, row(b"old")),
+            Entry::Departure(2, row(b"old")),
             Entry::Truncate(vec![7, 300], 3),
             Entry::Message(true, row(b"\0")),
             Entry::Definition(9, B::from(&b"row"[..])),

@@ -276,7 +276,8 @@ impl Shard {
             if !is_in_one_range {
                 logged.validated = Validated::within(piece, &g.repl.ranges);
             }
-            g.meter.count(find, piece.writes.last().map(|w| w.key.as_slice()));
+            let first = piece.writes.first().map_or(find, |w| &w.key);
+            g.meter.count(first, piece.writes.last().map(|w| w.key.as_slice()));
             // R11.4
             let alone = g.is_clear_span(piece.writes.iter().map(|w| &w.key), piece.txn, |_| true);
             for w in &piece.writes {

@@ -3,6 +3,7 @@
 use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
+use crate::script::regions::copies;
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
     exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
@@ -210,6 +211,14 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("changes-share-a-position", slots::commits_at_close_timestamps),
     ("journals-share-positions", slots::commits_at_close_timestamps),
     ("journal-survives-a-rollback", slots::rollback_to_a_savepoint),
+    ("journal-parts-lose-their-order", copies::journal_in_several_zones),
+    ("journal-ignores-zones", copies::journal_in_several_zones),
+    ("moved-row-is-one-entry", copies::row_changes_its_partition),
+    ("departure-names-a-pinned-key", copies::row_changes_its_partition),
+    ("piece-found-by-its-row", copies::keys_of_two_regions),
+    ("statistics-leave-their-zone", copies::statistics),
+    ("job-keeps-a-pinned-value", copies::failed_job),
+    ("topic-ignores-its-table", copies::change_topic),
     ("slot-ignores-open-writers", slots::slot_beside_an_open_writer),
     ("new-gateway-keeps-no-journal", slots::writer_after_a_restart),
     ("slot-begins-during-a-leap", slots::slot_during_a_leap),

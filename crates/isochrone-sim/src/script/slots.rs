@@ -32,7 +32,9 @@ pub fn commits_at_close_timestamps(seed: u64) -> Result<(), String> {
         let [first, second] = [(); 2].map(|()| {
             let mut txn = node.store.begin(TxnOptions::default());
             let key = journal::key(&*node.store, database, txn.id(), None);
-            (0..500).try_for_each(|_| txn.journal(&|| key.clone(), EMPTY_MESSAGE)).expect("they are small");
+            (0..500)
+                .try_for_each(|_| txn.journal(None, &|| key.clone(), EMPTY_MESSAGE))
+                .expect("they are small");
             txn.commit()
         });
         // Ahead of all reads, so that neither is pushed.

@@ -5,6 +5,7 @@
 mod advisory;
 mod bank;
 mod concurrency;
+mod copies;
 mod deadlocks;
 mod edits;
 mod faults;

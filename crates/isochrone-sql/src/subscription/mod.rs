@@ -250,6 +250,7 @@ async fn work(frontend: Arc<Frontend>, database: u32, key: Key) -> Result<(), Er
             "a subscription is held up: see isochrone.jobs"
         );
         let counts = store.has_version(version::SUBSCRIPTION_HEALTH);
+        let e = db.storable_error(subscription.database, subscription.tables.keys().copied(), &e);
         let note = |mut now: Subscription| {
             let is_copying = now.tables.values().any(|lsn| *lsn == UNCOPIED);
             *(if is_copying { &mut now.errors.copying } else { &mut now.errors.applying }) +=

@@ -6,6 +6,7 @@
 use isochrone_base::{Bytes, Key, RangeSet, Timestamp, TxnId, bank};
 use isochrone_shard::api::{Mode, Piece, PieceRef, ReadSpan, Write};
 
+use super::find_keys::find_keys;
 use super::{PIECE_BYTES_MAX, first_key};
 use crate::coordinator::Coordinator;
 
@@ -73,8 +74,9 @@ pub(super) fn plan(
         pieces.swap(0, at);
         (pieces[0].piece, pieces[at].piece) = (0, at as u32);
     }
-    let refs: Vec<PieceRef> =
-        pieces.iter().map(|p| PieceRef { piece: p.piece, key: first_key(p).clone() }).collect();
+    let first_keys = Vec::from_iter(pieces.iter().map(|piece| &first_key(piece)[..]));
+    let refs = (0..).zip(find_keys(coordinator, &first_keys)).map(|(piece, key)| PieceRef { piece, key });
+    let refs = Vec::from_iter(refs);
 
     for piece in &mut pieces {
         piece.pieces.clone_from(&refs);

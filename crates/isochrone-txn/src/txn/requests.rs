@@ -432,9 +432,9 @@ impl KvTxn for Txn {
         self.has_version(version::EDITS) && self.is_remote(key)
     }
 
-    fn journal(&mut self, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error> {
+    fn journal(&mut self, part: Option<u64>, key: &dyn Fn() -> Key, entry: &[u8]) -> Result<(), Error> {
         self.make_room()?;
-        self.writes.buffer.journal(key, entry);
+        self.writes.buffer.journal(part, key, entry);
         self.count()
     }
 

@@ -64,7 +64,7 @@ pub struct Attempt {
     job: u64,
     database: u32,
     /// The oid that the statement's name stood for at first.
-    pub(super) table: u32,
+    pub table: u32,
     number: u32,
 }
 

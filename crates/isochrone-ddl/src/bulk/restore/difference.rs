@@ -17,7 +17,7 @@ use isochrone_catalog::publication::{OPERATIONS, Publication};
 use isochrone_catalog::rows::RowCodec;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView};
 use isochrone_gateway::dropped::Dropped;
-use isochrone_gateway::journal::{Entry, Journal};
+use isochrone_gateway::journal::{Entry, Journal, TableJournal};
 use isochrone_gateway::past;
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;
@@ -256,7 +256,7 @@ impl Scan {
 
 /// The changes of one table.
 struct Difference<'a> {
-    journal: Journal<'a>,
+    journal: TableJournal<'a>,
     table: Table,
     codec: RowCodec,
     /// The indexes that a subscriber checks after each change, beside the primary key.
@@ -284,7 +284,7 @@ impl<'a> Difference<'a> {
             table.indexes.iter().enumerate().filter(|(_, i)| i.is_always_unique() || i.is_exclusion());
         let sending = catalog.publications.values().filter(|p| p.published_as(&catalog, &table).is_some());
         Ok(Difference {
-            journal,
+            journal: journal.for_table(&catalog, &table),
             codec: RowCodec::new(&table)?,
             constraints: checked
                 .map(|(at, _)| IndexCodec::new(&table, at, &view))
@@ -331,7 +331,7 @@ impl<'a> Difference<'a> {
 
     fn truncate(&mut self, ctx: &mut DdlContext<'_>) -> Result<(), Error> {
         (self.baseline, self.operations) = (None, [Operation::Truncate].into());
-        self.journal.append(ctx.txn, &Entry::Truncate(vec![self.table.oid], 0))
+        self.journal.append(ctx.txn, &self.table, &Entry::Truncate(vec![self.table.oid], 0))
     }
 
     /// The first pass for a table that exists.
@@ -420,7 +420,7 @@ impl<'a> Difference<'a> {
             for (operation, entry) in deletions.chain(insertion) {
                 self.operations.insert(operation);
                 if operation == pass {
-                    self.journal.append(ctx.txn, &entry)?;
+                    self.journal.append(ctx.txn, &self.table, &entry)?;
                 }
             }
         }
@@ -541,7 +541,7 @@ impl<'a> Difference<'a> {
                     return Ok(false);
                 };
                 self.operations.insert(Operation::Delete);
-                self.journal.append(ctx.txn, &Entry::Delete(table.oid, row.bytes()))?;
+                self.journal.append(ctx.txn, &self.table, &Entry::Delete(table.oid, row.bytes()))?;
             }
         }
         Ok(true)

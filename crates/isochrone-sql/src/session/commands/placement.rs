@@ -227,9 +227,9 @@ pub(crate) async fn run(
         SetClusterSetting(name, value) => {
             configure_zone(&session.names(), &Zone::Cluster, &[(name.clone(), value.clone())]).await?
         }
-        Configure(zone, values) => configure_zone(&session.names(), zone, values).await?,
+        Configure(zone, values) => configure_and_warn(session, zone, values).await?,
         Discard(zone) => {
-            configure_zone(&session.names(), zone, &ZONE_SETTINGS.map(|(name, _)| (name.to_string(), None)))
+            configure_and_warn(session, zone, &ZONE_SETTINGS.map(|(name, _)| (name.to_string(), None)))
                 .await?
         }
         Survive(database, domain) => {
@@ -271,6 +271,21 @@ async fn configure_zone(
     let target = targets(names, zone)?[0].0;
     configure(&Database::shared(names), target, values).await?;
     Ok(if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" })
+}
+
+/// The same, with a warning for each change topic that now stores rows where they may not be (CY1).
+async fn configure_and_warn(
+    session: &mut Session,
+    zone: &Zone,
+    values: &[(String, Option<String>)],
+) -> Result<&'static str, Error> {
+    let (names, db) = (session.names(), session.ctx.db.clone());
+    let warnings =
+        || isochrone_gateway::copies::topic_warnings(&db.policy_under(&names.snapshot), &names.snapshot);
+    let before = warnings();
+    let tag = configure_zone(&names, zone, values).await?;
+    warnings().difference(&before).for_each(|warning| session.warn(SqlState::WARNING, warning));
+    Ok(tag)
 }
 
 async fn shards_of(

@@ -462,7 +462,7 @@ impl CopyIn {
                 }
                 check_forms(&row, &**session.ctx.db.store())?;
                 if let Some((journal, txn)) =
-                    Journal::of_table(&session.ctx.db, session.ctx.database.oid, &self.table)
+                    Journal::of_table(&session.ctx.db, &session.txn.catalog(), &self.table)
                         .zip(session.txn.active_mut())
                 {
                     loader.journal(&row, journal, &mut *txn.kv)?;

@@ -158,9 +158,10 @@ async fn make_attempt(
     }
     // The message may quote rows.
     tracing::info!(job = record.id, sqlstate = error.sqlstate.code(), "an attempt at a rewrite has failed");
-    let ended = outcome(&ctx, &attempt.fail(&**ctx.db.store(), &error).await?).await?;
+    let kept = ctx.db.storable_error(record.database, [attempt.table], &error);
+    let ended = outcome(&ctx, &attempt.fail(&**ctx.db.store(), &kept).await?).await?;
     // The record keeps only some fields of the error.
-    Ok(ended.map_err(|stored| if stored.message == error.message { error } else { stored }))
+    Ok(ended.map_err(|stored| if stored.message == kept.message { error } else { stored }))
 }
 
 /// Step 1. Without a shadow table, the statement has been committed.

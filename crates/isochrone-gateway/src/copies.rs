@@ -1,0 +1,100 @@
+//! Which keys may hold values of a table's rows (ADR 116).
+//!
+//! Invariant
+//!   CY1  Values of pinned rows are stored under another key only if every node that its zone admits may store
+//!        the rows. Statistics and the texts of errors are left out otherwise. A change topic is still fed, and the
+//!        statement that makes it break the rule warns of that.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use isochrone_base::{bank, keyspace};
+use isochrone_catalog::CatalogSnapshot;
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::rows::index_range;
+use isochrone_placement::Policy;
+use isochrone_types::Error;
+
+use crate::database::Database;
+
+/// The classes of SQLSTATE whose errors never quote a row.
+const WITHOUT_VALUES: [&str; 10] = ["08", "0A", "28", "3D", "42", "53", "55", "57", "58", "72"];
+
+/// May `key` hold values of the rows of this table, and of the tables below it?
+pub fn may_hold(policy: &Policy, catalog: &CatalogSnapshot, table: u32, key: &[u8]) -> bool {
+    let place = policy.zone(key);
+    !policy.has_pinned()
+        || catalog.subtree(table).iter().filter(|table| !table.is_partitioned()).all(|table| {
+            let rows = index_range(table.table_id, 0);
+            policy.boundaries(&rows).chain([&rows.start]).all(|key| place.is_within(policy.zone(key)))
+        })
+}
+
+/// A warning for each change topic of a database that is stored where some of its rows may not be.
+pub fn topic_warnings(policy: &Policy, catalog: &CatalogSnapshot) -> BTreeSet<String> {
+    let warning = |topic: &Arc<TableDescriptor>| {
+        let source = &catalog.table_by_oid(topic.topic_source()?)?.table;
+        (!may_hold(policy, catalog, source.oid, &keyspace::partition_key(topic.table_id, 0))).then(|| {
+            let (topic, table) = (&topic.name, &source.name);
+            format!("topic \"{topic}\" stores rows of table \"{table}\" outside their constraints")
+        })
+    };
+    catalog.topics().filter_map(warning).collect()
+}
+
+impl Database {
+    /// What the record of a job, which lies among the system keys, may keep of an error with these tables.
+    pub fn storable_error(
+        &self,
+        database: u32,
+        tables: impl IntoIterator<Item = u32>,
+        error: &Error,
+    ) -> Error {
+        let (policy, catalog) = (self.policy(), self.catalog().current().of(database));
+        let code = error.sqlstate.code();
+        if WITHOUT_VALUES.iter().any(|class| code.starts_with(class))
+            || tables.into_iter().all(|table| may_hold(&policy, &catalog, table, &[]))
+            || bank::has("job-keeps-a-pinned-value")
+        {
+            return error.clone();
+        }
+        Error::new(
+            error.sqlstate,
+            format!("error {code}, whose text is not kept because it may quote a pinned row"),
+        )
+    }
+
+    /// May the mark that a row leaves at its old key name the new one?
+    pub fn may_name(
+        &self,
+        catalog: &CatalogSnapshot,
+        table: &TableDescriptor,
+        [old, new]: [&[u8]; 2],
+    ) -> bool {
+        table.primary.partitions.list.is_empty() || bank::has("departure-names-a-pinned-key") || {
+            let policy = self.policy_under(catalog);
+            policy.zone(old).is_within(policy.zone(new))
+        }
+    }
+
+    /// See [`isochrone_kv::Gateway::confined_keys`].
+    pub(crate) fn confined_keys(&self, keys: &[&[u8]]) -> Vec<bool> {
+        let policy = self.policy();
+        if !policy.has_pinned() {
+            return Vec::new();
+        }
+        // The policy does not know the storage that a transaction has made itself.
+        let root = self.catalog().current();
+        let is_known = |key: &[u8]| match keyspace::table_of(key) {
+            Some(id @ keyspace::FIRST_USER_TABLE..keyspace::LARGE_OBJECTS) => {
+                root.everywhere().any(|catalog| catalog.table_by_key_id(id).is_some())
+            }
+            _ => !key.is_empty(),
+        };
+        let all = Vec::from_iter(keys.iter().map(|key| is_known(key).then(|| policy.zone(key).residency())));
+        let places = BTreeSet::from_iter(all.iter().map(|place| place.clone().unwrap_or_default()));
+        let is_confined =
+            |own: &Option<_>| own.as_ref().is_none_or(|own| !places.iter().all(|p| p.is_within(own)));
+        all.iter().map(is_confined).collect()
+    }
+}
