@@ -45,7 +45,7 @@ const TRIM_EVERY_US: u64 = 60_000_000;
 /// Writes to the journals of a database.
 #[derive(Clone, Copy)]
 pub struct Journal<'a> {
-    db: &'a Services,
+    db: &'a Database,
     database: u32,
 }
 

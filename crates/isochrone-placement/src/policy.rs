@@ -160,6 +160,12 @@ impl Settings {
         all
     }
 
+    /// Has any database, table, index or partition a setting?
+    pub fn has_zones(&self) -> bool {
+        let first = self.0.range((Target::Database(0), String::new())..).next();
+        first.is_some_and(|((target, _), _)| !matches!(target, Target::Node(_)))
+    }
+
     /// Does the zone of a table, or of one of its indexes or partitions, say where its keys are?
     pub fn places(&self, table: TableRef) -> bool {
         let zones = [

@@ -7,16 +7,19 @@
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{KeyRange, bank, keyspace, version};
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::descriptor::{IndexDescriptor, TableDescriptor};
 use isochrone_placement::{TableRef, Target};
 
+use crate::database::Database;
 use crate::dropped::Dropped;
-use crate::services::Services;
 
 /// The oid of the nearest table, from this one upwards, that has a zone which places rows.
-pub(super) fn owner(db: &Services, catalog: &CatalogSnapshot, table: &TableDescriptor) -> Option<u32> {
-    let store = db.store();
-    let settings = store.placement()?.known_settings().filter(|_| store.has_version(version::REGIONS))?;
+pub(super) fn owner(db: &Database, catalog: &CatalogSnapshot, table: &TableDescriptor) -> Option<u32> {
+    let (store, stored) = (db.store(), db.store().placement()?.known_settings()?);
+    if !stored.has_zones() || !store.has_version(version::REGIONS) {
+        return None;
+    }
+    let settings = &db.policy_under(catalog).settings;
     let mut lineage = std::iter::once(table.oid).chain(catalog.partition_ancestors(table).map(|t| t.oid));
     let owner = lineage.find(|&oid| settings.places(TableRef { database: catalog.database, oid }));
     owner.filter(|_| !bank::has("journal-ignores-zones"))
@@ -46,9 +49,10 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], target: Target)
                 .collect()
         }
         Target::Partition(of, oid) => {
-            let table = catalog(of).and_then(|catalog| catalog.table_by_oid(of.oid));
-            let mut indexes = table.into_iter().flat_map(|entry| &entry.table.indexes);
-            let has_rows = !indexes.any(|index| index.partitions.list.iter().any(|p| p.oid == oid));
+            let is_in = |index: &IndexDescriptor| index.partitions.list.iter().any(|p| p.oid == oid);
+            let table = catalog(of).and_then(|catalog| Some(&catalog.table_by_oid(of.oid)?.table));
+            let has_rows =
+                table.is_none_or(|table| is_in(&table.primary) || !table.indexes.iter().any(is_in));
             Vec::from_iter(has_rows.then(|| span(of.database, &[of.oid, oid])))
         }
         Target::Index(..) | Target::Cluster | Target::Node(_) => Vec::new(),

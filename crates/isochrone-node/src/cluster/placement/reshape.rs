@@ -162,6 +162,10 @@ impl Cluster {
             }
             sizes.debt = sizes.debt.saturating_sub(MEASURED_BYTES);
             sizes.waiting.extend(if sweeps { shards.all() } else { shards.active() }.iter().map(|s| s.id()));
+            // A shard that has just moved here is not active, and may still lie in two zones.
+            let all = KeyRange::all();
+            let parted = |at: &Key| shards.of_key(at).filter(|shard| !shard.ranges().has_start(at));
+            sizes.waiting.extend(policy.boundaries(&all).filter_map(parted).map(|shard| shard.id()));
             let waiting = std::mem::take(&mut sizes.waiting).into_iter();
             let mut led: Vec<_> = waiting.filter_map(|id| shards.get(id)).filter(|s| s.leads()).collect();
             led.sort_by_cached_key(|s| Reverse(s.usage().written));
