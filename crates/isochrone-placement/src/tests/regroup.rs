@@ -46,6 +46,12 @@ fn with_a_journal(random: &SplitMix64) -> Vec<Key> {
     keys
 }
 
+fn with_a_journal_in_a_zone(random: &SplitMix64) -> Vec<Key> {
+    let mut keys = in_a_tenant::<TENANTS>(random);
+    keys.push([&keyspace::journal_prefix(5, &[16_384, 0]), &keys[0][9..]].concat());
+    keys
+}
+
 fn with_an_append<const HOT: u64>(random: &SplitMix64) -> Vec<Key> {
     [in_a_tenant::<HOT>(random), vec![APPEND]].concat()
 }
@@ -208,8 +214,10 @@ fn the_rules_for_tenants_are_needed() {
 
 #[test]
 fn journals_follow_their_rows() {
-    let (pieces, busiest) = Loaded::new(1, 9, &[]).rest(with_a_journal);
-    assert!(pieces < 1.02 && busiest < 1.8, "{pieces} {busiest}");
+    for workload in [with_a_journal, with_a_journal_in_a_zone] {
+        let (pieces, busiest) = Loaded::new(1, 9, &[]).rest(workload);
+        assert!(pieces < 1.02 && busiest < 1.8, "{pieces} {busiest}");
+    }
 }
 
 #[test]
