@@ -37,6 +37,11 @@ fn constraints_and_large_columns_store_nothing_abroad() {
 }
 
 #[test]
+fn an_undo_in_two_regions_keeps_its_rows_home() {
+    assert_eq!(copies::undo(1), Ok(()));
+}
+
+#[test]
 fn a_statement_warns_when_it_makes_a_topic_store_rows_abroad() {
     let statements = &[
         "CREATE TOPIC ones FOR TABLE one",

@@ -272,6 +272,20 @@ pub fn auxiliary_keys(seed: u64) -> Result<(), String> {
     stage.run_marked(&statements).map(drop)
 }
 
+/// The deletion of rows in two regions is undone, and a slot sends that.
+pub fn undo(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_pinned(seed, &[SCHEMA, &[SLOT]])?;
+    stage.run_marked(&[
+        "INSERT INTO split VALUES (1, '{1}', '{1}'), (2, '{2}', '{2}')",
+        "DELETE FROM split",
+    ])?;
+    let deletion = "SELECT max(txn) FROM isochrone.changes('-10s') c WHERE c::text ~ 'delete'";
+    let txn = stage.run_marked(&[deletion])?.concat();
+    stage.run_marked(&[&format!("SELECT isochrone.revert('{txn}', '-12s')")])?;
+    let inserts = ["split: INSERT: 1 {1} {1}", "split: INSERT: 2 {2} {2}"];
+    stage.expect_changes(&[inserts, ["split: DELETE: 1 {1}", "split: DELETE: 2 {2}"], inserts].concat())
+}
+
 /// An online rewrite fails with an error that quotes a row. Its client gets that, and its record does not (CY1).
 pub fn failed_job(seed: u64) -> Result<(), String> {
     let mut stage = Stage::open_pinned(seed, &[SCHEMA])?;
