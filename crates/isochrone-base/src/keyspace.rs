@@ -25,6 +25,8 @@ pub const META: [u8; 2] = [SYSTEM, b'm'];
 pub const COUNTER: [u8; 2] = [SYSTEM, b'c'];
 /// Prefix of advisory locks, by class and number.
 pub const ADVISORY: [u8; 2] = [SYSTEM, b'a'];
+/// Prefix of the records that name the managers of advisory locks, by database. No lock has class 0.
+pub const ADVISORY_MANAGERS: [u8; 3] = [SYSTEM, b'a', 0];
 /// Prefix of defaults of settings, by name.
 pub const DEFAULT: [u8; 2] = [SYSTEM, b'd'];
 /// Prefix of the placement settings and of the shards' target replicas.
@@ -39,6 +41,8 @@ pub const SEQUENCE_COUNTER: [u8; 5] = [SYSTEM, b'c', b's', b'e', b'q'];
 pub const SEQUENCE_OWNER: [u8; 2] = [SYSTEM, b'o'];
 /// Prefix of notifications.
 pub const NOTIFICATION: [u8; 2] = [SYSTEM, b'q'];
+/// The key that closes the queue of notifications which all databases shared before cluster version 4.
+pub const NOTIFICATION_FENCE: [u8; 2] = [SYSTEM, b'Q'];
 /// The id of the catalog's table that holds the states of sequences.
 pub const SEQUENCE_STATES: u32 = 3;
 /// Table ids from here on are the users'.
@@ -175,10 +179,15 @@ pub fn first_user_key() -> Key {
     table_prefix(FIRST_USER_TABLE)
 }
 
-/// The system keys that applications write at their own pace. They get a shard of their own when they are
-/// busy.
-pub const SEQUENCES_AND_NOTIFICATIONS: [&[u8]; 4] =
-    [&SEQUENCE_COUNTER, &SEQUENCE_OWNER, &NOTIFICATION, &[TABLE, 0, 0, 0, SEQUENCE_STATES as u8]];
+/// The system keys that applications write at their own pace. They leave the meta range when they are busy,
+/// or when some of them follow their table or database to a region.
+pub const MOVABLE_SYSTEM_KEYS: [&[u8]; 5] = [
+    &ADVISORY_MANAGERS,
+    &SEQUENCE_COUNTER,
+    &SEQUENCE_OWNER,
+    &NOTIFICATION,
+    &[TABLE, 0, 0, 0, SEQUENCE_STATES as u8],
+];
 
 /// The key of an advisory lock: its class (one number, or two) and its number.
 pub fn advisory_key(class: u8, number: u64) -> Key {

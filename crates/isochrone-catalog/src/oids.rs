@@ -6,6 +6,10 @@ pub const PUBLIC_OID: u32 = 2_200;
 /// First oid of user objects, as in PostgreSQL.
 pub const FIRST_USER_OID: u32 = 16_384;
 
+/// The oids that each gateway gives to temporary objects. They are the highest that a relation's row type can
+/// name, and the oids of their indexes and defaults are the last that those of stored tables reach.
+pub const TEMPORARY_OIDS: std::ops::Range<u32> = (1 << 27) - (1 << 18)..1 << 27;
+
 /// `pg_type`.
 pub const PG_TYPE: u32 = 1247;
 /// `pg_attrdef`.

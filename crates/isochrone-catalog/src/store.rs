@@ -21,7 +21,7 @@ use isochrone_types::store_error::kv_error;
 
 use crate::codec::{self, Descriptor};
 use crate::descriptor::TableDescriptor;
-use crate::oids::FIRST_USER_OID;
+use crate::oids::{FIRST_USER_OID, TEMPORARY_OIDS};
 use crate::roles::RoleDescriptor;
 use crate::snapshot::{CatalogSnapshot, FIRST_DATABASE};
 
@@ -107,14 +107,21 @@ pub fn oid_skips_key() -> Key {
     [&COUNTER[..], b"skips"].concat()
 }
 
-/// The first of so many new oids.
+/// The first of so many new oids. None is among [`TEMPORARY_OIDS`].
 pub async fn new_oids(store: &Arc<dyn KvStore>, count: u32) -> Result<u32, Error> {
-    let n = store.add_counter(oid_counter(), count.into()).await.map_err(kv_error)?;
-    u32::try_from(n)
-        .ok()
-        .and_then(|n| n.checked_add(FIRST_USER_OID))
-        .filter(|first| first.saturating_add(count) <= 1 << 30)
-        .ok_or_else(|| Error::internal("out of oids"))
+    loop {
+        let n = store.add_counter(oid_counter(), count.into()).await.map_err(kv_error)?;
+        let first = u32::try_from(n)
+            .ok()
+            .and_then(|n| n.checked_add(FIRST_USER_OID))
+            .filter(|first| first.saturating_add(count) <= 1 << 30)
+            .ok_or_else(|| Error::internal("out of oids"))?;
+        if first + count <= TEMPORARY_OIDS.start || first >= TEMPORARY_OIDS.end {
+            return Ok(first);
+        }
+        let rest = TEMPORARY_OIDS.end.saturating_sub(first + count);
+        store.add_counter(oid_counter(), rest.into()).await.map_err(kv_error)?;
+    }
 }
 
 /// The keys of the counter of oids, and of the states of all sequences.

@@ -225,6 +225,9 @@ async fn drop_database(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> 
     ctx.database.oid = own;
     dropped?;
     ctx.txn.put(store::descriptor_key(FIRST_DATABASE, oid), None).map_err(kv_error)?;
+    if ctx.store().has_version(version::ADVISORY_MANAGERS) {
+        ctx.txn.put(isochrone_gateway::advisory::managers_key(oid), None).map_err(kv_error)?;
+    }
     ctx.edit_root(|root| root.remove_database(oid));
     access::forget_database(ctx, oid)
 }

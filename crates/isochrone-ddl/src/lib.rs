@@ -103,10 +103,6 @@ pub enum Action {
     FollowTable(u32),
     /// A sequence is gone.
     ForgetSequence(u32),
-    /// A temporary sequence is gone.
-    RemoveSequence(u32),
-    /// Delete the marker of a temporary sequence that is gone.
-    RemoveMarker(isochrone_base::Key),
 }
 
 /// What a transaction did to the catalog.
@@ -132,7 +128,9 @@ pub struct DdlState {
     pub temporary: Option<Arc<TemporarySchema>>,
     /// The rows of the temporary tables that it has made, by table id. They keep their ids until its end.
     pub temporary_rows: std::collections::BTreeMap<u32, isochrone_kv::TemporaryRows>,
-    /// Those of them that a descriptor has named, and that are not discarded yet.
+    /// The temporary oids that it has drawn. They stay its own until its end (TM2).
+    pub temporary_oids: Vec<Arc<isochrone_gateway::temporary::TemporaryOid>>,
+    /// Those rows that a descriptor has named, and that are not discarded yet.
     pub named_rows: std::collections::BTreeSet<u32>,
     /// Temporary schemas that it discarded: their rows are removed after its end.
     pub discarded: Vec<Arc<TemporarySchema>>,

@@ -109,7 +109,7 @@ pub(crate) async fn create(
         logged: Some(new.persistence != Persistence::Unlogged),
         ..SequenceChange::plain(options)?
     };
-    let (oid, restart) = (ctx.db.new_oid().await?, options.restart.take());
+    let (oid, restart) = (ctx.new_oid_in(&schema).await?, options.restart.take());
     let mut sequence = descriptor(oid, &schema, name, options.ty.unwrap_or(Type::Int8), &options)?;
     if let Some(parts) = options.owned_by {
         sequence.owned_by = owner_of(ctx, parts)?;
@@ -279,7 +279,7 @@ pub(crate) async fn with_new_counter(
     mut sequence: SequenceDescriptor,
     (at, called): (i64, bool),
 ) -> Result<SequenceDescriptor, Error> {
-    sequence.counter = ctx.db.new_oid().await?;
+    sequence.counter = ctx.new_oid_in(&sequence.schema).await?;
     if (at, called) != (sequence.start, false) {
         ctx.db.sequences().set(&sequence, at, called).await?;
     }

@@ -10,24 +10,23 @@ use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_gateway::journal::{Journal, enrol};
-use isochrone_gateway::temporary::TemporarySchema;
+use isochrone_gateway::temporary::{TemporaryOid, TemporarySchema};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::name::Name;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::tables::alter::fresh_copy;
-use crate::{Action, DdlContext, DdlState, drop};
+use crate::{DdlContext, DdlState, drop};
 
 /// Memory that a byte of an encoded descriptor takes, in the temporary schema and in the session's catalog, about.
 const DECODED_BYTES: usize = 24;
 
-/// The id of a table's rows, and the counter of a sequence.
-fn state_of(descriptor: Option<&Descriptor>) -> (Option<u32>, Option<u32>) {
+/// The id of a table's rows.
+fn rows_id(descriptor: &Descriptor) -> Option<u32> {
     match descriptor {
-        Some(Descriptor::Table(table)) if table.plain_view().is_none() => (Some(table.table_id), None),
-        Some(Descriptor::Sequence(sequence)) => (None, Some(sequence.counter)),
-        _ => (None, None),
+        Descriptor::Table(table) if table.plain_view().is_none() => Some(table.table_id),
+        _ => None,
     }
 }
 
@@ -66,6 +65,24 @@ impl DdlContext<'_> {
         self.require_version(CATALOG, "a temporary object")?;
         let schema = TemporarySchema::new(self.db, self.database.oid).await?;
         Ok(self.state.temporary.insert(Arc::new(schema)).name())
+    }
+
+    /// A new oid for a relation, a foreign key or a counter in this schema, which may be the temporary one.
+    pub(crate) async fn new_oid_in(&mut self, schema: &str) -> Result<u32, Error> {
+        if !is_temporary(schema) {
+            return self.db.new_oid().await;
+        }
+        let oid = TemporaryOid::new(self.db).await?;
+        self.state.temporary_oids.push(oid.clone());
+        Ok(oid.get())
+    }
+
+    /// An id for a new index of a table, which may be a temporary one.
+    pub(crate) async fn new_index_id(&mut self, table: &TableDescriptor) -> Result<u32, Error> {
+        match TemporaryOid::find(self.db, table.oid) {
+            Some(temporary) => Ok(temporary.new_index_id(table.next_index_id)),
+            None => store::new_index_id(self.store(), table.oid, table.next_index_id).await,
+        }
     }
 
     /// [`DdlContext::fresh_table_id`] for a table in this schema, which may be the temporary one.
@@ -137,19 +154,9 @@ impl DdlContext<'_> {
         let mut memory = self.db.env().memory.account();
         memory.grow(row.as_ref().map_or(0, Vec::len) * DECODED_BYTES)?;
         let new = row.map(|row| codec::decode(row.into())).transpose()?;
-        let (old_rows, old_counter) = state_of(schema.objects.get(&key).map(|object| &object.0));
-        let (new_rows, new_counter) = state_of(new.as_ref());
-        // TM2.
-        if let Some(counter) = old_counter.filter(|_| old_counter != new_counter) {
-            // After a commit with an unknown outcome, the session goes on using this counter.
-            self.state
-                .on_commit
-                .extend([Action::RemoveSequence(counter), Action::RemoveMarker(schema.marker(counter))]);
-        }
-        if let Some(counter) = new_counter.filter(|_| old_counter != new_counter) {
-            self.state.on_rollback.push(Action::RemoveSequence(counter));
-            self.txn.put(schema.marker(counter), Some(Bytes::new())).map_err(kv_error)?;
-        }
+        let old_rows = schema.objects.get(&key).and_then(|object| rows_id(&object.0));
+        let new_rows = new.as_ref().and_then(rows_id);
+        let oids = new.as_ref().map_or_else(Vec::new, |new| TemporaryOid::all_of(self.db, new));
         let rows_of = |id| {
             let rows = schema.rows.get(&id).or(self.state.temporary_rows.get(&id)).cloned();
             rows.ok_or_else(|| Error::internal("a temporary table has rows in the store"))
@@ -162,7 +169,7 @@ impl DdlContext<'_> {
             }
             schema.rows.extend(rows.map(|rows| (rows.table_id, rows)));
             match new {
-                Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory))),
+                Some(new) => _ = schema.objects.insert(key, Arc::new((new, memory, oids))),
                 None => _ = schema.objects.remove(&key),
             }
         });
@@ -219,7 +226,7 @@ pub fn on_commit<'a>(ctx: &'a mut DdlContext<'_>) -> BoxFuture<'a, Result<(), Er
     })
 }
 
-/// DISCARD TEMP. By TM1 nothing else has to go, and by TM3 the rows go when no transaction can come back to them.
+/// DISCARD TEMP. By TM1 nothing else has to go, and the rows go when no transaction can come back to them.
 pub fn discard(state: &mut DdlState) -> Result<(), Error> {
     for object in state.temporary.iter().flat_map(|t| t.objects.values()) {
         if let Descriptor::Table(table) = &object.0 {

@@ -245,7 +245,11 @@ async fn create(
         Err(taken) => return Err(taken),
         Ok(()) => {
             // Nothing is ever written under its table id.
-            let (oid, table_id) = (ctx.db.new_oid().await?, ctx.db.new_table_id().await?);
+            let oid = ctx.new_oid_in(&schema).await?;
+            let table_id = match isochrone_catalog::schemas::is_temporary(&schema) {
+                true => ctx.store().new_temporary_table().table_id,
+                false => ctx.db.new_table_id().await?,
+            };
             ctx.state.made.insert(oid);
             TableDescriptor {
                 oid,

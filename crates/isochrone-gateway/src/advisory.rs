@@ -1,7 +1,8 @@
 //! Advisory locks: locks on numbers that mean something to clients only, over all gateways.
 //!
 //! A lock is a *row* of holders and waiters: node, epoch of its lease, session, modes. Two gateways, the
-//! *managers*, keep all rows in memory (`managers`, `table`), and a stored record names them (`generations`).
+//! *managers*, keep all rows of a database in memory (`managers`, `table`), and a stored record names them
+//! (`generations`). Both follow the database to its home region (`homes`).
 //! A session's claims are counted at its own gateway ([`Claims`]); the row says which sessions hold the lock
 //! and how, not how often.
 //!
@@ -41,6 +42,8 @@
 //! no waiters, so those are not ordered.
 
 mod generations;
+mod homes;
+mod leases;
 mod managers;
 mod messages;
 mod row;
@@ -52,8 +55,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use isochrone_base::sync::lock;
-use isochrone_base::{Event, Timestamp, bank};
+use isochrone_base::{Event, Key, NodeId, Timestamp};
 use isochrone_catalog::relation::AdvisoryLocks;
 use isochrone_catalog::waiting::{AdvisoryCall, Mode};
 use isochrone_env::Env;
@@ -64,7 +66,7 @@ use isochrone_types::{Datum, Error, SqlState};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use self::generations::View;
+use self::generations::{Generation, View};
 pub(crate) use self::messages::is_request;
 use self::messages::{Entry, Operation};
 use self::row::{Holder, Lease};
@@ -75,7 +77,7 @@ use self::waiters::{Waiter, Waiting};
 pub const LOCKS_MAX: usize = 10_000;
 /// Sessions that may hold one lock or wait for it; one more is refused with 53200.
 pub const HOLDERS_MAX: usize = 10_000;
-/// Holders and waiters of all locks in the cluster; one more is refused with 53200. At 48 bytes or less for
+/// Holders and waiters of all locks in a database; one more is refused with 53200. At 48 bytes or less for
 /// each, they fit into one message.
 pub const ENTRIES_MAX: usize = 1_000_000;
 /// Longest wait for a lock, when `lock_timeout` says nothing.
@@ -92,8 +94,6 @@ const ATTEMPTS_MAX: usize = 32;
 const GIVE_BACK_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a statement waits for what its transaction gave back; then it goes on by itself.
 const SETTLE_MAX: Duration = Duration::from_secs(1);
-/// How long a lease that was seen running is not read again.
-const LEASE_TRUSTED_US: u64 = 1_000_000;
 /// Names of sessions that are gone are looked for when there are so many, and at every doubling.
 const SESSIONS_SWEPT_FROM: usize = 64;
 
@@ -117,6 +117,10 @@ impl Tag {
         (database, class, number)
     }
 
+    fn database(self) -> u32 {
+        self.parts().0
+    }
+
     /// The inverse of [`Tag::parts`].
     pub(crate) fn from_parts(database: u32, class: u8, number: u64) -> Option<Tag> {
         match class {
@@ -138,7 +142,14 @@ struct NodeState {
     number: u64,
     /// The ends of the nodes' leases, as they were read last.
     lease_ends: BTreeMap<Lease, Timestamp>,
-    view: View,
+    /// By database.
+    views: BTreeMap<u32, View>,
+    slow: Vec<NodeId>,
+}
+
+/// The key of the record that names a database's managers.
+pub fn managers_key(database: u32) -> Key {
+    Generation::key(database)
 }
 
 /// The advisory locks of a gateway's sessions.
@@ -146,11 +157,9 @@ pub struct NodeAdvisory {
     store: Arc<dyn KvStore>,
     env: Env,
     state: Mutex<NodeState>,
-    /// What this gateway keeps as a manager.
-    tables: Mutex<Tables>,
-    /// One task at a time looks for managers.
-    finding: tokio::sync::Mutex<()>,
-    /// It has found some.
+    /// What this gateway keeps as a manager, by database.
+    tables: Mutex<BTreeMap<u32, Tables>>,
+    /// New managers were found.
     found: Event,
     /// Wakes the deadlock detector.
     wait_began: Arc<Notify>,
@@ -159,8 +168,8 @@ pub struct NodeAdvisory {
 impl NodeAdvisory {
     /// Over this store.
     pub fn new(store: Arc<dyn KvStore>, env: Env, wait_began: Arc<Notify>) -> NodeAdvisory {
-        let (state, tables, finding, found) = Default::default();
-        NodeAdvisory { store, env, state, tables, finding, found, wait_began }
+        let (state, tables, found) = Default::default();
+        NodeAdvisory { store, env, state, tables, found, wait_began }
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeState> {
@@ -186,42 +195,6 @@ impl NodeAdvisory {
         state.number
     }
 
-    /// The epoch of the running lease, and how many were lost before it (ADL2).
-    fn lease(&self) -> Result<(u64, u64), kv::Error> {
-        let state = self.lock();
-        // In this order, since an epoch is told before its lease.
-        let (end, epoch) = (self.store.schema_lease(), self.store.lease_epoch());
-        match end > self.store.now() && state.lost != Some((end, epoch)) {
-            true => Ok((epoch, state.losses)),
-            false => Err(unavailable("this node has no lease now")),
-        }
-    }
-
-    /// Which leases of these entries have ended for good (ADL1)? An error is no answer: none.
-    async fn ended(&self, entries: &[Entry], own: Lease) -> Vec<Lease> {
-        let mut leases = Vec::from_iter(entries.iter().map(|(_, holder)| holder.lease()));
-        let now = self.store.now();
-        leases.retain(|lease| *lease != own && self.lock().lease_ends.get(lease) <= Some(&now));
-        if leases.is_empty() || bank::has("advisory-lease-not-awaited") {
-            return leases;
-        }
-        let nodes = match self.store.nodes().await {
-            Ok(nodes) => nodes,
-            Err(error) => {
-                tracing::debug!(%error, "nodes could not be looked up for an advisory lock");
-                return Vec::new();
-            }
-        };
-        // The reported end of a lease that may be extended is only an upper bound.
-        let trusted = now.plus_micros(LEASE_TRUSTED_US);
-        let ends = nodes.iter().filter_map(|n| Some(((n.node, n.epoch), n.expires?.min(trusted))));
-        self.lock().lease_ends = ends.collect();
-        leases.retain(|(node, epoch)| {
-            !nodes.iter().any(|n| n.node == *node && (n.live && n.epoch == *epoch || n.lease_before))
-        });
-        leases
-    }
-
     fn know(&self, claims: &Arc<Claims>) {
         let mut state = self.lock();
         // What was cancelled and ended late may have left its name behind; now and then, so that it costs
@@ -230,28 +203,6 @@ impl NodeAdvisory {
             state.sessions.retain(|_, c| c.strong_count() > 0);
         }
         state.sessions.insert(claims.id, Arc::downgrade(claims));
-    }
-
-    /// ADL3. To be called before anything else that a lost lease changes.
-    pub fn lease_lost(self: &Arc<Self>) {
-        let sessions: Vec<Arc<Claims>> = {
-            let mut state = self.lock();
-            state.losses += 1;
-            state.lost = Some((self.store.schema_lease(), self.store.lease_epoch()));
-            state.view.known = None;
-            std::mem::take(&mut state.sessions).into_values().filter_map(|c| c.upgrade()).collect()
-        };
-        for claims in sessions {
-            claims.end_of_lease();
-            claims.woken.notify_one();
-        }
-        // Recovery may have taken the record of the managers back, and ends all leases then (LV11).
-        let tables = std::mem::take(&mut *lock(&self.tables));
-        if !tables.is_empty()
-            && let Ok(handle) = tokio::runtime::Handle::try_current()
-        {
-            drop(handle.spawn(self.repair()));
-        }
     }
 }
 
@@ -523,7 +474,7 @@ impl Claims {
     }
 
     /// Makes the rows say what this session holds and wants, which is less than they said. Gives up with the
-    /// lease, whose entries others remove.
+    /// lease, whose entries others remove. There is at least one lock, and all are of the session's database.
     async fn write_until_done(&self, tags: &[Tag]) {
         let (mut pause, losses) = (LOOK_MIN, self.node.lock().losses);
         while self.node.lock().losses == losses {
@@ -536,7 +487,7 @@ impl Claims {
                     }
                     tags.iter().map(|tag| self.entry(&inner, *tag, inner.wants(*tag))).collect()
                 };
-                self.node.apply(Operation::Release(kept)).await
+                self.node.apply(tags[0].database(), Operation::Release(kept)).await
             };
             match written {
                 Ok(next) => return self.node.wake_next(tags, &next.entries),
@@ -569,21 +520,21 @@ impl Claims {
                     passes: inner.waiter.as_ref().is_some_and(|waiter| waiter.passes),
                 }
             };
-            let found = node.apply(operation).await.map_err(kv_error)?;
+            let found = node.apply(tag.database(), operation).await.map_err(kv_error)?;
             if found.entries.is_empty() {
                 // ADL3, ADL11: the end of the lease and a reclaim find the claim, or they have come before.
                 let mut inner = self.lock();
                 if inner.lost || node.lease() != Ok((epoch, losses)) {
                     return Err(kv_error(unavailable("this node has lost its lease")));
                 }
-                if !node.lock().view.accepts(found.generation) {
+                if !node.lock().view(tag.database()).accepts(found.generation) {
                     continue;
                 }
                 inner.epoch = epoch;
                 inner.held.entry(tag).or_default().of(claim.transaction)[mode.at()] += 1;
                 return Ok(Look::Granted(Granted { claims: self.clone(), claim, arrived: false }));
             }
-            ended = node.ended(&found.entries, (node.store.node(), epoch)).await;
+            ended = node.ended(tag.database(), &found.entries, (node.store.node(), epoch)).await;
             if ended.is_empty() {
                 return match found.is_full {
                     true => Err(too_many("too many advisory locks are held or waited for".into())),

@@ -21,6 +21,12 @@ isochrone_base::bugs! {
     "outdated-managers-stay-known" [SIM91] "a request waits for a slow manager that another gateway has replaced";
     "cut-off-gateway-manages-locks" [SIM93] "a gateway that has just been cut off makes itself the manager of advisory locks";
     "slow-advisory-manager-stays" [SIM93] "a slow gateway goes on managing advisory locks";
+    "advisory-managers-stay-abroad" [ADL13] "the managers of advisory locks do not follow their database's home";
+    "near-holder-is-looked-up-abroad" [ADL13] "a refused advisory lock reads the meta range for a holder in its own region";
+    "lone-manager-is-forgotten" [ADL1] "the locks of a lone manager that does not answer count as free";
+    "shared-queue-not-fenced" [NF5] "a notification enters the shared queue after its listeners have left that";
+    "shared-queue-left-early" [NF5] "a listener leaves the shared queue without a last read";
+    "temporary-oid-given-twice" [TM2] "a gateway gives out a temporary oid that is still in use";
     "wait-graph-lacks-rows" [SIM70] "a deadlock of row and table locks is not found";
     "concurrent-index-queues" [SIM70] "writers queue behind CREATE INDEX CONCURRENTLY";
     "published-ddl-not-read" [SIM71] "a gateway keeps its catalog when it is told of a change";
@@ -52,6 +58,8 @@ isochrone_base::bugs! {
     "stale-read-outruns-its-catalog" [CO2] "a gateway that is cut off reads rows that are newer than its catalog";
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
     "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
+    "idle-owner-abroad-is-asked" [SQ8] "a gateway at home asks a far one whose lease has long ended";
+    "busy-owner-stays-abroad" [SQ8] "a gateway abroad keeps a sequence that the home region uses too";
     "slow-idle-owner-is-asked" [SIM91] "a sequence waits for a slow gateway whose lease has long ended";
     "late-values-are-dropped" [SIM90] "a gateway asks a sequence's owner again, although the answer is on its way";
     "sequence-reads-one-by-one" [SIM90] "a new lease of a sequence takes five round trips instead of three";

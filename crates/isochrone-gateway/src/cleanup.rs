@@ -46,7 +46,7 @@ use self::reservations::Reservations;
 use crate::catalog_cache;
 use crate::database::{Database, settled_now};
 use crate::sessions::{self, Request};
-use crate::temporary::LiveSchemas;
+use crate::temporary::TemporaryOids;
 
 /// How often a gateway checks whether a sweep is due.
 const POLLS: Schedule =
@@ -61,7 +61,7 @@ const BATCH_MAX: usize = 1_000;
 pub struct Cleanup {
     /// How long old versions are kept where no zone says so.
     pub gc_ttl: OnceLock<Duration>,
-    pub(crate) temporary_schemas: LiveSchemas,
+    pub(crate) temporary_oids: TemporaryOids,
     pub(crate) reservations: Arc<Reservations>,
     /// What the last background sweep has covered. `None`: another is due.
     last: Mutex<Option<Swept>>,

@@ -56,7 +56,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank, task};
+use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank, keyspace, task, version};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_kv::{self as kv, BoxFuture, Gateway, KvStore};
 use tracing::{debug, warn};
@@ -134,6 +134,7 @@ impl Database {
             root.everywhere().flat_map(|c| c.sequences()).map(|s| s.counter).collect()
         };
         counters(before).difference(&counters(&now)).for_each(|gone| self.sequences().forget(*gone));
+        self.advisory().forget_dropped(&now);
     }
 
     /// A message of another gateway.
@@ -162,8 +163,8 @@ impl Database {
                 Some(read) => read.map(|()| Answer::Done).map_err(|e| e.to_string()),
                 None => Ok(Answer::Waiting),
             },
-            Message::Notified { at } => {
-                self.notifier.wake(at);
+            Message::Notified { at, database } => {
+                self.notifier.wake_all(database, at);
                 Ok(Answer::Done)
             }
             Message::Vacate { database, force } => {
@@ -209,7 +210,12 @@ impl Gateway for DatabaseGateway {
             let db = db.ok_or("the node is going down")?;
             db.settle().await.map_err(|e| e.to_string())?;
             let dropped = crate::dropped::Dropped::all(&**db.store()).await.map_err(|e| e.to_string())?;
-            Ok(crate::placement::spans(&db.catalog().current(), &dropped, of))
+            let mut spans = crate::placement::spans(&db.catalog().current(), &dropped, of);
+            if !db.store().has_version(version::REGIONS) {
+                let first = keyspace::first_user_key();
+                spans.values_mut().for_each(|spans| spans.retain(|span| span.start >= first));
+            }
+            Ok(spans)
         })
     }
 
@@ -276,6 +282,7 @@ pub(crate) async fn announce_zones(db: &Arc<Database>) -> bool {
 
 /// A committed change is told to all; false: not all have heard it yet, and it is told on in the background.
 pub async fn publish(db: &Arc<Database>, id: TxnId, version: u64) -> bool {
+    db.advisory().forget_dropped(&db.catalog().current());
     let message = Message::Publish { id, version };
     // The commit may have changed rows that are cached beside the catalog (DS4).
     let read_here = async {

@@ -5,6 +5,7 @@
 //!                                               3 Release  id
 //!                                               4 Sequence oid, epoch, base
 //!                                               5 Notified commit timestamp (cluster version 2)
+//!                                               6 Notified commit timestamp, database (cluster version 4)
 //!                                              16 Vacate   oid of a database, force
 //!                                              17 Lock     id, step, until, wait_ms (cluster version 3)
 //!                                              18 Labels   version of the catalog, labels (cluster version 3)
@@ -102,6 +103,8 @@ pub enum Message {
     Notified {
         /// The commit timestamp.
         at: Timestamp,
+        /// Their database, since cluster version 4.
+        database: Option<u32>,
     },
     /// Is a database without sessions ([`Answer::Done`], else [`Answer::Waiting`])? Since cluster version 2.
     Vacate {
@@ -240,9 +243,10 @@ impl Message {
                 out.push(3);
                 put_txn(&mut out, *id);
             }
-            Message::Notified { at } => {
-                out.push(5);
+            Message::Notified { at, database } => {
+                out.push(if database.is_some() { 6 } else { 5 });
                 put_ts(&mut out, *at);
+                database.iter().for_each(|oid| put_u64(&mut out, (*oid).into()));
             }
             Message::Sequence { oid, epoch, base } => {
                 out.push(4);
@@ -278,7 +282,8 @@ impl Message {
                 let base = r.take(16)?[..].try_into().map_err(|_| DecodeError::Invalid("base"))?;
                 Message::Sequence { oid, epoch, base: i128::from_be_bytes(base) }
             }
-            5 => Message::Notified { at: r.ts()? },
+            5 => Message::Notified { at: r.ts()?, database: None },
+            6 => Message::Notified { at: r.ts()?, database: Some(r.u32()?) },
             _ => return Err(DecodeError::Invalid("kind of message")),
         };
         r.finish()?;
@@ -352,7 +357,8 @@ mod tests {
             Message::Release { id },
             Message::Zones,
             Message::Statistics { table_id: 100, taken: Timestamp(99) },
-            Message::Notified { at: Timestamp(99) },
+            Message::Notified { at: Timestamp(99), database: None },
+            Message::Notified { at: Timestamp(99), database: Some(16_384) },
             Message::Sequence { oid: 16_400, epoch: 3, base: i128::MIN },
         ]
     }

@@ -1,7 +1,9 @@
-//! The cluster's queue of notifications: rows that the notifying transaction writes and the listeners' gateways read.
+//! A database's queue of notifications: rows that the notifying transaction writes and the listeners'
+//! gateways read. They follow the database to its home region (PL12). Before cluster version 4 there is one
+//! queue for all (`upgrade`).
 //!
-//!     00 'q' 'h' deadline id      header: the clock when COMMIT began, the database
-//!     00 'q' 'b' deadline id      body: the sender's pid, then channels and payloads
+//!     00 'q' 'd' database 'h' deadline id      header: the clock when COMMIT began, the database
+//!     00 'q' 'd' database 'b' deadline id      body: the sender's pid, then channels and payloads
 //!
 //! Invariants
 //!   NF1  A listener gets each notification that commits after its LISTEN has committed exactly once, and none of a
@@ -18,6 +20,8 @@
 //! Failure: a commit that misses its deadline is 40001. A listener is ended when it holds [`INBOX_BYTES_MAX`] (54000), when
 //! memory is short (53200), or when its gateway could not read for half of [`RETENTION`] (57P03).
 
+mod upgrade;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -25,10 +29,10 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_txn, put_u64};
 use isochrone_base::memory::Account;
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace, task};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace, task, version};
 use isochrone_catalog::channels::weight;
 use isochrone_env::Timer;
-use isochrone_kv::{KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
+use isochrone_kv::{BatchRead, KvStore, KvTxn, Lock, ScanOptions, Snapshot, TxnOptions};
 use isochrone_types::output::Notification;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
@@ -47,32 +51,50 @@ const RETENTION: Duration = Duration::from_secs(120);
 const READ_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Notifications that wait for one listener.
 const INBOX_BYTES_MAX: usize = 64 << 20;
-const HEADER: [u8; 3] = [keyspace::SYSTEM, keyspace::NOTIFICATION[1], b'h'];
-const BODY: [u8; 3] = [keyspace::SYSTEM, keyspace::NOTIFICATION[1], b'b'];
+/// Bodies that a read asks for at once.
+const BODIES_MAX: usize = 64;
+const HEADER: u8 = b'h';
+const BODY: u8 = b'b';
 
-fn key(prefix: [u8; 3], deadline: Timestamp) -> Key {
-    [&prefix[..], &deadline.0.to_be_bytes()].concat()
+/// What the keys of a database's queue begin with.
+pub(crate) fn queue_prefix(database: u32) -> Key {
+    [&keyspace::NOTIFICATION[..], b"d", &database.to_be_bytes()].concat()
+}
+
+fn key(queue: &[u8], kind: u8, rest: &[u8]) -> Key {
+    [queue, &[kind], rest].concat()
+}
+
+/// The deadline and the id in the keys of a transaction.
+type Place = Vec<u8>;
+
+fn first_place(deadline: Timestamp) -> Place {
+    deadline.0.to_be_bytes().to_vec()
 }
 
 /// Writes one session's notifications in a transaction that is about to commit, and gives its deadline (NF3).
-pub fn enqueue(
+pub async fn enqueue(
+    store: &dyn KvStore,
     txn: &mut dyn KvTxn,
-    now: Timestamp,
     database: u32,
     pid: i32,
     all: &[Arc<Notification>],
 ) -> Result<Timestamp, Error> {
-    let now = now.max(txn.read_ts());
+    let queue = match upgrade::writes_shared_queue(store, txn).await? {
+        true => upgrade::shared_queue(),
+        false => queue_prefix(database),
+    };
+    let now = store.now().max(txn.read_ts());
     let (mut header, mut body) = (Vec::new(), Vec::new());
     put_ts(&mut header, now);
     put_u64(&mut header, database.into());
     put_u64(&mut body, pid as u64);
     all.iter().flat_map(|n| [&n.channel, &n.payload]).for_each(|text| put_bytes(&mut body, text.as_bytes()));
     let deadline = now.plus_micros(COMMIT_US + (txn.buffered_bytes() + body.len()) as u64);
-    for (prefix, value) in [(HEADER, header), (BODY, body)] {
-        let mut key = key(prefix, deadline);
-        put_txn(&mut key, txn.id());
-        txn.put(key, Some(value.into())).map_err(kv_error)?;
+    let mut place = first_place(deadline);
+    put_txn(&mut place, txn.id());
+    for (kind, value) in [(HEADER, header), (BODY, body)] {
+        txn.put(key(&queue, kind, &place), Some(value.into())).map_err(kv_error)?;
     }
     Ok(deadline)
 }
@@ -92,7 +114,6 @@ fn damaged(e: DecodeError) -> Error {
 }
 
 struct Inbox {
-    database: u32,
     channels: BTreeSet<String>,
     /// An error: some were lost (NF1).
     queue: Result<VecDeque<Arc<Notification>>, Error>,
@@ -122,8 +143,9 @@ impl Inbox {
     }
 }
 
-/// The listeners of a gateway. Its task reads the queue for as long as there is one.
+/// A gateway's listeners in one database. Its task reads the queue for as long as there is one.
 struct Subscription {
+    database: u32,
     inboxes: Mutex<BTreeMap<i32, Arc<Mutex<Inbox>>>>,
     /// A read at or above this is wanted.
     wanted: watch::Sender<Timestamp>,
@@ -136,48 +158,72 @@ impl Subscription {
         lock(&self.inboxes).values().cloned().collect()
     }
 
-    /// Delivers what has committed above `from` and up to `at`. `seen` has the headers above `from` that are delivered.
+    /// Asks for a read at or above `at`.
+    fn wake(&self, at: Timestamp) {
+        if *self.position.borrow() < at {
+            self.wanted.send_replace(at);
+        }
+    }
+
+    /// Delivers what has committed above `from` and up to `at`. `seen` has the places above `from` that are
+    /// delivered.
     async fn read(
         &self,
-        store: &dyn KvStore,
+        notifier: &Notifier,
         from: Option<Timestamp>,
         at: Timestamp,
-        seen: &mut BTreeSet<Key>,
+        seen: &mut BTreeSet<Place>,
     ) -> Result<(), Error> {
-        let mut txn = store.begin(TxnOptions { snapshot: Snapshot::At(at), ..TxnOptions::default() });
-        let mut rest = Some(KeyRange { start: key(HEADER, from.unwrap_or(at)), ..KeyRange::prefix(&HEADER) });
-        let mut new = Vec::new();
-        while let Some(range) = rest {
-            let page =
-                txn.scan(&range, ScanOptions { reverse: false, rows_max: 4_096 }).await.map_err(kv_error)?;
-            for (key, value) in page.rows.into_iter().filter(|(key, _)| !seen.contains(&key[..])) {
-                let mut r = Reader::new(value);
-                new.push((r.ts().map_err(damaged)?, key.to_vec(), r.u32().map_err(damaged)?));
+        let mut txn =
+            notifier.store.begin(TxnOptions { snapshot: Snapshot::At(at), ..TxnOptions::default() });
+        let (start, mut queues, mut new) =
+            (from.unwrap_or(at), vec![queue_prefix(self.database)], Vec::new());
+        if notifier.reads_shared_queue(&mut *txn, start).await? {
+            queues.push(upgrade::shared_queue());
+        }
+        for queue in &queues {
+            let headers = KeyRange::prefix(&key(queue, HEADER, &[]));
+            let mut rest = Some(KeyRange { start: key(queue, HEADER, &first_place(start)), ..headers });
+            while let Some(range) = rest {
+                let options = ScanOptions { reverse: false, rows_max: 4_096 };
+                let page = txn.scan(&range, options).await.map_err(kv_error)?;
+                for (header, value) in page.rows {
+                    let (place, mut r) = (&header[queue.len() + 1..], Reader::new(value));
+                    let (began, database) = (r.ts().map_err(damaged)?, r.u32().map_err(damaged)?);
+                    if database == self.database && !seen.contains(place) {
+                        new.push((began, place.to_vec(), key(queue, BODY, place)));
+                    }
+                }
+                rest = page.rest;
             }
-            rest = page.rest;
         }
         // NF2.
         new.sort();
-        for (_, header, database) in new {
-            // The first read only learns what is older than all listeners.
-            if from.is_some() {
-                let body = txn
-                    .get(&[&BODY, &header[HEADER.len()..]].concat(), Lock::None)
-                    .await
-                    .map_err(kv_error)?;
-                let all = decode(body.unwrap_or_default()).map_err(damaged)?;
-                for inbox in self.inboxes() {
-                    tokio::task::coop::consume_budget().await;
-                    let mut inbox = lock(&inbox);
-                    if inbox.database == database {
-                        all.iter().for_each(|n| inbox.push(n));
-                    }
-                }
+        for batch in new.chunks(BODIES_MAX) {
+            // The queue may be in another region.
+            if from.is_some() && batch.len() > 1 {
+                let bodies = Vec::from_iter(batch.iter().map(|(.., body)| body.clone()));
+                txn.announce(BatchRead::keys(bodies, Lock::None)).await;
             }
-            seen.insert(header);
+            for (_, place, body) in batch {
+                // The first read only learns what is older than all listeners.
+                if from.is_some() {
+                    let body = txn.get(body, Lock::None).await.map_err(kv_error)?;
+                    self.deliver(&decode(body.unwrap_or_default()).map_err(damaged)?).await;
+                }
+                seen.insert(place.clone());
+            }
         }
-        *seen = seen.split_off(&key(HEADER, at));
+        *seen = seen.split_off(&first_place(at));
         Ok(())
+    }
+
+    async fn deliver(&self, all: &[Arc<Notification>]) {
+        for inbox in self.inboxes() {
+            tokio::task::coop::consume_budget().await;
+            let mut inbox = lock(&inbox);
+            all.iter().for_each(|n| inbox.push(n));
+        }
     }
 }
 
@@ -225,30 +271,39 @@ impl Drop for Listener {
     }
 }
 
-/// A gateway's end of the queue.
+/// The newest commit of each database for which some work is left. It is there while a task does that work.
+type Work = Mutex<BTreeMap<u32, Timestamp>>;
+
+/// A gateway's end of the queues.
 pub struct Notifier {
     store: Arc<dyn KvStore>,
     timer: Arc<dyn Timer>,
-    subscription: Mutex<Weak<Subscription>>,
-    /// The newest commit to tell other gateways of; set while a task tells.
-    untold: Mutex<Option<Timestamp>>,
-    /// The newest commit whose rows are still there; set while a task sweeps.
-    unswept: Mutex<Option<Timestamp>>,
+    /// By database.
+    subscriptions: Mutex<BTreeMap<u32, Weak<Subscription>>>,
+    /// Other gateways have to be told.
+    untold: Work,
+    /// Rows have to be removed.
+    unswept: Work,
+    /// A timestamp at which the shared queue was found closed (NF5).
+    fence_seen: Mutex<Option<Timestamp>>,
 }
 
 /// Notes work up to `at`; true if no task is doing it yet.
-fn raise(work: &Mutex<Option<Timestamp>>, at: Timestamp) -> bool {
+fn raise(work: &Work, database: u32, at: Timestamp) -> bool {
     let mut work = lock(work);
-    let idle = work.is_none();
-    *work = (*work).max(Some(at));
-    idle
+    let before = work.get(&database).copied();
+    work.insert(database, before.map_or(at, |before| before.max(at)));
+    before.is_none()
 }
 
 /// The work up to `done` is done: what is left. With `None` the task must end.
-fn remaining(work: &Mutex<Option<Timestamp>>, done: Timestamp) -> Option<Timestamp> {
+fn remaining(work: &Work, database: u32, done: Timestamp) -> Option<Timestamp> {
     let mut work = lock(work);
-    *work = work.filter(|at| *at > done);
-    *work
+    let left = work.get(&database).copied().filter(|at| *at > done);
+    if left.is_none() {
+        work.remove(&database);
+    }
+    left
 }
 
 impl Notifier {
@@ -257,7 +312,8 @@ impl Notifier {
         Arc::new(Notifier {
             store,
             timer,
-            subscription: Mutex::default(),
+            subscriptions: Mutex::default(),
+            fence_seen: Mutex::default(),
             untold: Mutex::default(),
             unswept: Mutex::default(),
         })
@@ -265,10 +321,13 @@ impl Notifier {
 
     /// A listener without channels. [`Notifier::catch_up`] must succeed before it is given any.
     pub fn listener(self: &Arc<Notifier>, pid: i32, database: u32, memory: Account) -> Listener {
-        let mut current = lock(&self.subscription);
+        let mut all = lock(&self.subscriptions);
+        all.retain(|_, subscription| subscription.strong_count() > 0);
+        let current = all.entry(database).or_default();
         let subscription = current.upgrade().unwrap_or_else(|| {
             let (wanted, woken) = watch::channel(Timestamp::MIN);
             let new = Arc::new(Subscription {
+                database,
                 inboxes: Mutex::default(),
                 wanted,
                 position: watch::Sender::new(Timestamp::MIN),
@@ -277,13 +336,8 @@ impl Notifier {
             drop(task::spawn(self.clone().follow(current.clone(), woken)));
             new
         });
-        let inbox = Inbox {
-            database,
-            channels: BTreeSet::new(),
-            queue: Ok(VecDeque::new()),
-            memory,
-            filled: Arc::default(),
-        };
+        let inbox =
+            Inbox { channels: BTreeSet::new(), queue: Ok(VecDeque::new()), memory, filled: Arc::default() };
         let inbox = Arc::new(Mutex::new(inbox));
         lock(&subscription.inboxes).insert(pid, inbox.clone());
         Listener { subscription, inbox, pid }
@@ -296,8 +350,9 @@ impl Notifier {
     ) {
         let (mut from, mut seen, mut wanted) = (None, BTreeSet::new(), Timestamp::MIN);
         while let Some(subscription) = subscription.upgrade() {
+            self.close_shared_queue().await;
             let at = self.store.now().max(wanted).max(from.unwrap_or(Timestamp::MIN));
-            let read = subscription.read(&*self.store, from, at, &mut seen).await;
+            let read = subscription.read(&self, from, at, &mut seen).await;
             if from.is_some_and(|from| from < self.store.now().minus_micros(RETENTION.as_micros() as u64 / 2))
             {
                 let e = Error::new(
@@ -322,24 +377,34 @@ impl Notifier {
     }
 
     /// Notifications were committed at this timestamp. Gives how far they are delivered, if anybody listens here.
-    pub fn wake(&self, at: Timestamp) -> Option<watch::Receiver<Timestamp>> {
-        let subscription = lock(&self.subscription).upgrade()?;
-        if *subscription.position.borrow() < at {
-            subscription.wanted.send_replace(at);
-        }
+    pub fn wake(&self, database: u32, at: Timestamp) -> Option<watch::Receiver<Timestamp>> {
+        let subscription = lock(&self.subscriptions).get(&database)?.upgrade()?;
+        subscription.wake(at);
         Some(subscription.position.subscribe())
+    }
+
+    /// The same for another gateway, which may not name the database.
+    pub(crate) fn wake_all(&self, database: Option<u32>, at: Timestamp) {
+        match database {
+            Some(database) => _ = self.wake(database, at),
+            None => self.subscriptions().iter().for_each(|subscription| subscription.wake(at)),
+        }
+    }
+
+    fn subscriptions(&self) -> Vec<Arc<Subscription>> {
+        lock(&self.subscriptions).values().filter_map(Weak::upgrade).collect()
     }
 
     /// The part of [`INBOX_BYTES_MAX`] that waits for the slowest listener here.
     pub fn usage(&self) -> f64 {
-        let inboxes = lock(&self.subscription).upgrade().map(|all| all.inboxes()).unwrap_or_default();
-        let bytes = inboxes.iter().map(|inbox| lock(inbox).memory.held()).max().unwrap_or(0);
+        let inboxes = self.subscriptions().into_iter().flat_map(|subscription| subscription.inboxes());
+        let bytes = inboxes.map(|inbox| lock(&inbox).memory.held()).max().unwrap_or(0);
         bytes as f64 / INBOX_BYTES_MAX as f64
     }
 
-    /// Returns when the listeners here have all commits up to `at`; 57P03 after [`READ_WAIT_MAX`].
-    pub async fn catch_up(&self, at: Timestamp) -> Result<(), Error> {
-        let Some(mut position) = self.wake(at) else { return Ok(()) };
+    /// Returns when a database's listeners here have all commits up to `at`; 57P03 after [`READ_WAIT_MAX`].
+    pub async fn catch_up(&self, database: u32, at: Timestamp) -> Result<(), Error> {
+        let Some(mut position) = self.wake(database, at) else { return Ok(()) };
         tokio::select! {
             biased;
             _ = position.wait_for(|position| *position >= at) => Ok(()),
@@ -348,41 +413,41 @@ impl Notifier {
     }
 
     /// This gateway has committed notifications: the others are woken, and the rows are removed in time.
-    pub fn committed(self: &Arc<Notifier>, at: Timestamp) {
-        if raise(&self.untold, at) {
-            drop(task::spawn(self.clone().tell()));
+    pub fn committed(self: &Arc<Notifier>, database: u32, at: Timestamp) {
+        if raise(&self.untold, database, at) {
+            drop(task::spawn(self.clone().tell(database)));
         }
-        if raise(&self.unswept, at.plus_micros(2 * COMMIT_US)) {
-            drop(task::spawn(Notifier::sweep(Arc::downgrade(self), self.timer.clone())));
+        if raise(&self.unswept, database, at.plus_micros(2 * COMMIT_US)) {
+            drop(task::spawn(Notifier::sweep(Arc::downgrade(self), self.timer.clone(), database)));
         }
     }
 
-    async fn tell(self: Arc<Notifier>) {
+    async fn tell(self: Arc<Notifier>, database: u32) {
         let mut told = Timestamp::MIN;
-        while let Some(at) = remaining(&self.untold, told) {
-            if let Err(error) = gateways::tell(&self.store, &Message::Notified { at }).await {
+        while let Some(at) = remaining(&self.untold, database, told) {
+            let database = self.store.has_version(version::REGIONS).then_some(database);
+            if let Err(error) = gateways::tell(&self.store, &Message::Notified { at, database }).await {
                 tracing::debug!(%error, "not every gateway was told of notifications");
             }
             told = at;
         }
     }
 
-    /// Removes the old rows of all gateways. What it leaves goes with the next sweep anywhere.
-    async fn sweep(notifier: Weak<Notifier>, timer: Arc<dyn Timer>) {
+    /// Removes the old rows of all gateways. What it leaves goes with the database's next sweep anywhere.
+    async fn sweep(notifier: Weak<Notifier>, timer: Arc<dyn Timer>, database: u32) {
         loop {
             timer.sleep(RETENTION).await;
             let Some(notifier) = notifier.upgrade() else { return };
             let before = notifier.store.now().minus_micros(RETENTION.as_micros() as u64);
-            for prefix in [HEADER, BODY] {
-                if let Err(error) = notifier
-                    .store
-                    .clear_range(KeyRange { start: prefix.to_vec(), end: key(prefix, before) })
-                    .await
-                {
-                    tracing::debug!(%error, "old notifications were not removed");
+            for queue in [queue_prefix(database), upgrade::shared_queue()] {
+                for kind in [HEADER, BODY] {
+                    let old = KeyRange::new(key(&queue, kind, &[]), key(&queue, kind, &first_place(before)));
+                    if let Err(error) = notifier.store.clear_range(old).await {
+                        tracing::debug!(%error, "old notifications were not removed");
+                    }
                 }
             }
-            if remaining(&notifier.unswept, before).is_none() {
+            if remaining(&notifier.unswept, database, before).is_none() {
                 return;
             }
         }

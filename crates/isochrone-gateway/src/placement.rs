@@ -1,6 +1,6 @@
 //! What placement needs of the catalog: the keys of the objects that its rules name, and the columns in keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{KeyRange, bank, keyspace};
@@ -9,7 +9,7 @@ use isochrone_placement::{Spans, TableRef, Target};
 use isochrone_types::key::decode_key;
 
 use crate::dropped::Dropped;
-use crate::journal;
+use crate::{advisory, journal, notify, sequences};
 
 /// See [`isochrone_kv::Gateway::first_column_bytes`].
 pub(crate) fn first_column_bytes(root: &CatalogSnapshot, key: &[u8]) -> Option<usize> {
@@ -22,7 +22,7 @@ pub(crate) fn first_column_bytes(root: &CatalogSnapshot, key: &[u8]) -> Option<u
 }
 
 /// The keys that these have in a catalog. They change when a table is truncated or rewritten.
-/// The rows of a dropped table stay in its zone and in that of its database.
+/// Movable system keys come last. The rows of a dropped table stay in its zone and in that of its database.
 pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>) -> Spans {
     let stored = |of: TableRef| {
         Some(&root.everywhere().find(|c| c.database == of.database)?.table_by_oid(of.oid)?.table)
@@ -81,6 +81,45 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>
         }),
         Target::Cluster | Target::Node(_) => Vec::new(),
     };
-    let with_journals = |target| [spans(target), journal::zones::spans(root, dropped, target)].concat();
-    of.into_iter().map(|target| (target, with_journals(target))).collect()
+    let movable = MovableKeys::of(root, &of);
+    let with_movable = |target| {
+        let mut all = [spans(target), journal::zones::spans(root, dropped, target)].concat();
+        match target {
+            Target::Database(oid) => all.extend(movable.of_database(oid)),
+            Target::Table(of) => {
+                let owned = covered(of).flat_map(|(catalog, member)| catalog.sequences_of(member.oid));
+                all.extend(owned.flat_map(|sequence| movable.of_sequence(sequence.counter)));
+            }
+            _ => {}
+        }
+        (target, all)
+    };
+    of.into_iter().map(with_movable).collect()
+}
+
+/// The system keys that follow a table or a database to its home (PL12).
+struct MovableKeys<'a> {
+    root: &'a CatalogSnapshot,
+    /// Of all sequences.
+    counters: BTreeSet<u32>,
+}
+
+impl<'a> MovableKeys<'a> {
+    fn of(root: &'a CatalogSnapshot, targets: &[Target]) -> MovableKeys<'a> {
+        let catalogs = root.everywhere().filter(|_| !targets.is_empty());
+        MovableKeys { root, counters: catalogs.flat_map(|c| c.sequences()).map(|s| s.counter).collect() }
+    }
+
+    /// The ids up to the next sequence count too, so that neighbours in one zone make one range. Those behind
+    /// the last do not: a new sequence must not depend on another's region.
+    fn of_sequence(&self, counter: u32) -> [KeyRange; 3] {
+        let after = counter.saturating_add(1);
+        sequences::keys(counter..self.counters.range(after..).next().copied().unwrap_or(after))
+    }
+
+    fn of_database(&self, oid: u32) -> Vec<KeyRange> {
+        let Some(catalog) = self.root.everywhere().find(|c| c.database == oid) else { return Vec::new() };
+        let own = [notify::queue_prefix(oid), advisory::managers_key(oid)].map(|key| KeyRange::prefix(&key));
+        catalog.sequences().flat_map(|sequence| self.of_sequence(sequence.counter)).chain(own).collect()
+    }
 }

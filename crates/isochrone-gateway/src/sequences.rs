@@ -5,7 +5,8 @@
 //!
 //! In a cluster, a sequence with CACHE 1 is *ordered*: one gateway owns it (`owner`), and the others ask that one
 //! (`rounds`). Of every other sequence, and on a single node, each gateway takes blocks of its own. A temporary
-//! sequence is only in its gateway's memory.
+//! sequence is only in its gateway's memory. The keys of the others follow their table to its home region
+//! (PL12).
 //!
 //! Invariants
 //!   SQ1  Within an epoch no value is given out twice, whatever rolls back or crashes.
@@ -29,7 +30,7 @@ use std::sync::Arc;
 
 use isochrone_base::keyspace::SEQUENCE_COUNTER;
 use isochrone_base::sync::Striped;
-use isochrone_base::{Key, NodeId, Timestamp, version};
+use isochrone_base::{Key, KeyRange, NodeId, Timestamp, version};
 use isochrone_catalog::descriptor::SequenceDescriptor;
 use isochrone_catalog::schemas::is_temporary;
 use isochrone_catalog::store::sequence_key;
@@ -114,6 +115,12 @@ pub struct NodeSequences {
 /// What the keys of a sequence's counters begin with.
 pub fn counters_prefix(oid: u32) -> Key {
     [&SEQUENCE_COUNTER[..], &oid.to_be_bytes()].concat()
+}
+
+/// All keys of the sequences with these counter ids.
+pub(crate) fn keys(counters: Range<u32>) -> [KeyRange; 3] {
+    [counters_prefix, owner_key, sequence_key]
+        .map(|key| KeyRange::new(key(counters.start), key(counters.end)))
 }
 
 fn counter_key(oid: u32, epoch: u64) -> Key {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::RwLock;
 
 use isochrone_base::sync::{read, write};
+use isochrone_catalog::oids::TEMPORARY_OIDS;
 use isochrone_sched::Activity;
 use isochrone_sched::tally::{Accesses, StatementCounts, StatementKey, TABLE, Totals};
 
@@ -194,7 +195,11 @@ pub async fn databases(db: &Database) -> Gathered<(u32, DatabaseCounts)> {
 
 /// The tables and indexes of a database at each gateway.
 pub async fn accesses(db: &Database, database: u32) -> Gathered<((u32, u32), Accesses)> {
-    gather(db, &Request::Usage(Question::Accesses(database))).await
+    let mut all: Gathered<((u32, u32), Accesses)> =
+        gather(db, &Request::Usage(Question::Accesses(database))).await;
+    // Another gateway's temporary table may have the oid of one here.
+    all.items.retain(|(node, ((table, _), _))| *node == db.store().node() || !TEMPORARY_OIDS.contains(table));
+    all
 }
 
 /// Sends a reset to all gateways, and warns the client of those that do not answer.

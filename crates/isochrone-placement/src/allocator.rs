@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use isochrone_base::{Members, NodeId, RangeSet, ShardId, bank, keyspace};
 
 use crate::regroup::{Regrouping, SplitReason, Step};
-use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Zone};
+use crate::{Descriptor, Health, Intent, Reason, Shard, Survey, TargetReplicas, Zone, homes};
 
 /// Replica counts within this part of the mean are balanced.
 const COUNT_TOLERANCE: f64 = 0.05;
@@ -94,7 +94,11 @@ fn changed(voters: &[NodeId], out: Option<NodeId>, new: Option<NodeId>) -> Vec<N
 pub fn plan(survey: &Survey) -> Plan {
     let mut allocator = Allocator::new(survey);
     let (may_move, is_complete) = (!survey.nodes.values().any(|n| n.volatile), survey.is_complete());
+    if may_move {
+        allocator.part_homes();
+    }
     if may_move && allocator.repair() && is_complete {
+        homes::merges(survey).into_iter().for_each(|shards| allocator.regroup(Step::Merge(shards)));
         let mut regrouping = Regrouping::new(survey);
         regrouping.steps().into_iter().for_each(|step| allocator.regroup(step));
         allocator.merge_cold(&regrouping);
@@ -305,6 +309,18 @@ impl<'a> Allocator<'a> {
         });
         let (better, .., voters) = swaps.min().filter(|best| best.0 < defects)?;
         Some((voters, DEFECTS[better.iter().zip(defects).position(|(a, b)| *a != b)?]))
+    }
+
+    /// PL12. A move would take the keys of other zones along, so only the repair of a dead replica comes
+    /// first.
+    fn part_homes(&mut self) {
+        for (at, keys) in homes::splits(self.survey) {
+            let shard = &self.survey.shards[at];
+            if !self.is_busy[at] && !matches!(self.repair_of(shard), Some((_, Reason::Dead))) {
+                self.plan.splits.push((shard.at.clone(), keys, SplitReason::Zone));
+                self.is_busy[at] = true;
+            }
+        }
     }
 
     /// Returns whether there was room for every repair.

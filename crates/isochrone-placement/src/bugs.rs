@@ -13,6 +13,8 @@ isochrone_base::bugs! {
     "pairs-stay-apart" [PL6] "two shards that mostly commit together merge only if all their partners can";
     "busy-shard-stays-whole" [PL6] "a grouped shard is not split when its leader lacks processor time";
     "sequences-stay-in-the-meta-range" [PL6] "busy sequences and notifications do not get their own shard";
+    "sequences-ignore-their-zone" [PL12] "sequences and notifications stay in the meta range, whatever their home";
+    "each-sequence-keeps-a-shard" [PL12] "the sequences of one zone are left in many shards";
     "merge-ignores-size" [PL4] "a merge makes a shard that is too large";
     "merge-ignores-load" [PL4 PL6] "a merge makes a shard with too much work for one node";
     "merge-ignores-zones" [PL5] "a merge joins two zones";

@@ -20,6 +20,7 @@ pub mod bugs;
 mod components;
 mod cuts;
 mod halving;
+mod homes;
 mod leaders;
 mod locality;
 mod memory;

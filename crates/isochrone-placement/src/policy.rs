@@ -10,6 +10,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Key, KeyRange, NodeId, RangeSet, keyspace};
 
+use crate::homes::Homes;
 use crate::locality::{Conditions, Constraints, Locality, Residency};
 
 /// Names and defaults of the settings of a zone.
@@ -376,7 +377,7 @@ impl Zone {
     }
 
     /// Other names are passed over.
-    fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "num_replicas" => {
                 self.all_replicas = count(value, 1, REPLICAS_MAX)? as usize;
@@ -428,6 +429,8 @@ pub struct Policy {
     pub kafka_auto_create_topics: bool,
     /// The partitions of a topic that such a client creates without a number.
     pub kafka_default_partitions: u32,
+    /// The system keys that follow a table or a database.
+    pub(crate) homes: Homes,
     /// By first key; each ends at the next.
     zones: BTreeMap<Key, Arc<Zone>>,
     has_pinned: bool,
@@ -462,6 +465,7 @@ impl Policy {
             Some((database, None)) => placed.contains(&database),
             None => true,
         };
+        policy.homes = Homes::new(&default, &widest_first, spans);
         for (target, name, value) in widest_first {
             for span in spans
                 .get(&target)
@@ -521,6 +525,9 @@ impl Policy {
 
     /// The zone of a key. That of the empty key has the most replicas.
     pub fn zone(&self, key: &[u8]) -> &Arc<Zone> {
+        if let Some(zone) = self.homes.zone(key) {
+            return zone;
+        }
         let mut before = self.zones.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
         before.next_back().expect("a zone starts at the empty key").1
     }
@@ -533,6 +540,11 @@ impl Policy {
             .map(|((start, _), end)| KeyRange { start: start.clone(), end: end.cloned().unwrap_or_default() })
     }
 
+    /// The home region of a movable system key, if a zone other than the cluster's gives it one.
+    pub fn home_of_movable(&self, key: &[u8]) -> Option<&str> {
+        self.homes.zone(key)?.home()
+    }
+
     /// The keys inside a range at which another zone begins.
     pub fn boundaries<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
         let behind = self.zones.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
@@ -541,6 +553,10 @@ impl Policy {
 
     /// One of these keys whose zone differs from that of the keys before it, near the middle of all such.
     pub fn zone_boundary<'a>(&'a self, keys: &'a RangeSet) -> Option<&'a Key> {
+        // The controller parts system keys (PL12): no single cut leaves the meta range whole.
+        if *keys.start() < *keyspace::first_user_key() {
+            return None;
+        }
         let mut all = Vec::from_iter(keys.iter().flat_map(|range| self.boundaries(range)));
         if all.is_empty() {
             let changes = keys

@@ -24,7 +24,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
-use isochrone_base::{Key, KeyRange, NodeId, RangeSet, ShardId, bank, keyspace};
+use isochrone_base::{Key, KeyRange, NodeId, RangeSet, ShardId, bank};
 
 use self::lanes::Appends;
 use crate::affinity::{Affinity, Divided, Edge};
@@ -51,6 +51,8 @@ pub enum SplitReason {
     Size,
     /// The shard, or its leader, has too much to do.
     Load,
+    /// They belong to another zone.
+    Zone,
 }
 
 impl SplitReason {
@@ -60,6 +62,7 @@ impl SplitReason {
             SplitReason::Alignment => "alignment",
             SplitReason::Size => "size",
             SplitReason::Load => "load",
+            SplitReason::Zone => "zone",
         }
     }
 }
@@ -207,7 +210,7 @@ impl<'a> Regrouping<'a> {
 
     /// Busy sequences and notifications leave the shard that renews all leases.
     fn relieve_meta_range(&mut self) {
-        let keys = RangeSet::from_iter(keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix));
+        let keys = crate::homes::movable_keys();
         let uses = |sample: &&Sample| sample.keys.iter().any(|access| keys.contains(&access.key));
         let is_busy = rate(self.affinity.samples(&[0]).filter(uses)) >= self.survey.policy.regroup_load;
         if is_busy && !bank::has("sequences-stay-in-the-meta-range") {

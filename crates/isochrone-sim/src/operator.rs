@@ -116,7 +116,7 @@ async fn regroup(node: &Node, random: &SplitMix64) -> Result<(), Error> {
     let mut ends = Vec::from_iter((0..8).filter_map(|_| some_key(node, random).ok()?));
     ends.sort_unstable();
     let keys = match random.below(16) {
-        0 => RangeSet::from_iter(keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix)),
+        0 => RangeSet::from_iter(keyspace::MOVABLE_SYSTEM_KEYS.map(KeyRange::prefix)),
         _ => {
             ends.as_chunks().0.iter().map(|[start, end]| KeyRange::new(start.clone(), end.clone())).collect()
         }

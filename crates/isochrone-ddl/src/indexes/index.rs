@@ -23,7 +23,6 @@
 use std::sync::Arc;
 
 use isochrone_catalog::descriptor::{IndexDescriptor, IndexState, TableDescriptor};
-use isochrone_catalog::store;
 use isochrone_gateway::locks::Mode;
 use isochrone_jobs::assignment::Assignment;
 use isochrone_kv::BoxFuture;
@@ -88,7 +87,7 @@ async fn prepare(
         return add(ctx, &table, index).await.map(Some);
     }
     // Step 1 writes no entries, so a rollback leaves nothing under the id.
-    let id = store::claim_index_id(ctx.txn, table.oid, table.next_index_id).await?;
+    let id = isochrone_catalog::store::claim_index_id(ctx.txn, table.oid, table.next_index_id).await?;
     add_as(ctx, &table, IndexDescriptor { id, ..index }).map(Some)
 }
 
@@ -104,7 +103,7 @@ pub(crate) async fn add(
     table: &TableDescriptor,
     index: IndexDescriptor,
 ) -> Result<(Arc<TableDescriptor>, u32), Error> {
-    let id = store::new_index_id(ctx.store(), table.oid, table.next_index_id).await?;
+    let id = ctx.new_index_id(table).await?;
     ctx.state.on_rollback.push(Action::ClearIndex(table.table_id, id));
     add_as(ctx, table, IndexDescriptor { id, ..index })
 }

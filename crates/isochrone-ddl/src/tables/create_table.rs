@@ -338,7 +338,7 @@ pub(crate) async fn add_row_id(
     let is_apart = ctx.store().has_version(DEFINITION_DETAILS) && table.next_column_id < ROW_ID_COLUMN;
     let id = if is_apart { ROW_ID_COLUMN } else { table.next_column_id };
     table.next_column_id += u32::from(!is_apart);
-    let oid = ctx.db.new_oid().await?;
+    let oid = ctx.new_oid_in(&table.schema).await?;
     ctx.put_sequence(SequenceDescriptor {
         oid,
         counter: oid,
@@ -398,8 +398,13 @@ pub(crate) async fn add_owned_sequence(
         None => ctx.catalog().free_name(&table.schema, &made_name(&table.name, column, "seq"), &[]),
     };
     let at = table.position_of(column).ok_or_else(|| Error::internal("a serial column is missing"))?;
-    let mut sequence =
-        sequence::descriptor(ctx.db.new_oid().await?, &table.schema, &name, table.columns[at].ty, options)?;
+    let mut sequence = sequence::descriptor(
+        ctx.new_oid_in(&table.schema).await?,
+        &table.schema,
+        &name,
+        table.columns[at].ty,
+        options,
+    )?;
     ctx.fit_identity(&mut table.columns[at]);
     let verb = if ctx.table(table.oid).is_ok() { "ALTER" } else { "CREATE" };
     let message = format!(
@@ -584,7 +589,7 @@ async fn create_from_parts(
         return Ok(None);
     }
     ctx.catalog().check_free(&schema, &name)?;
-    let oid = ctx.db.new_oid().await?;
+    let oid = ctx.new_oid_in(&schema).await?;
     ctx.state.made.insert(oid);
     let table_id = ctx.fresh_table_id_in(&schema).await?;
 

@@ -198,7 +198,7 @@ pub(crate) async fn add(
     }
     let made = made_name(&child.name, &wanted.columns.join("_"), "fkey");
     let key = ForeignKeyDescriptor {
-        oid: ctx.db.new_oid().await?,
+        oid: ctx.new_oid_in(&child.schema).await?,
         name: constraint_name(&child, name.clone(), &made)?,
         parent: parent.oid,
         parent_index,

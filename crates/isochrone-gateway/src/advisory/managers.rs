@@ -21,7 +21,7 @@ use isochrone_base::{Bytes, NodeId, bank, version};
 use isochrone_kv::{self as kv, BoxFuture};
 
 use super::generations::{Generation, Manager};
-use super::messages::{Answer, Entry, Operation, Request, decode, encode};
+use super::messages::{Answer, Entry, Operation, Request, decode, encode, encode_request};
 use super::{LOOK_MAX, NodeAdvisory, unavailable, upgrade};
 use crate::sessions::messages::Wire;
 
@@ -67,18 +67,24 @@ impl NodeAdvisory {
     }
 
     /// Applies an operation, once or more. After an error it may or may not be applied.
-    pub(super) fn apply(self: &Arc<Self>, operation: Operation) -> BoxFuture<'_, Result<Applied, kv::Error>> {
+    pub(super) fn apply(
+        self: &Arc<Self>,
+        database: u32,
+        operation: Operation,
+    ) -> BoxFuture<'_, Result<Applied, kv::Error>> {
         Box::pin(async move {
             let mut last_error = None;
             let attempts = async {
                 let mut pause = PAUSE_MIN;
                 loop {
                     let attempt = match self.has_managers() {
-                        true => self.attempt(&operation).await,
-                        false => Ok(Box::pin(upgrade::apply(self, &operation)).await?),
+                        true => self.attempt(database, &operation).await,
+                        false => Ok(Box::pin(upgrade::apply(self, database, &operation)).await?),
                     };
                     match attempt {
-                        Ok(Some(done)) if self.lock().view.accepts(done.generation) => return Ok(done),
+                        Ok(Some(done)) if self.lock().view(database).accepts(done.generation) => {
+                            return Ok(done);
+                        }
                         Ok(_) => {}
                         Err(kv::Error::Serialization(_) | kv::Error::Deadlock | kv::Error::Unknown(_)) => {}
                         Err(error @ kv::Error::Unavailable(_)) => last_error = Some(error),
@@ -94,24 +100,35 @@ impl NodeAdvisory {
         })
     }
 
-    async fn attempt(self: &Arc<Self>, operation: &Operation) -> Result<Option<Applied>, kv::Error> {
-        let generation = self.generation(None).await?;
-        self.review_later(&generation);
+    async fn attempt(
+        self: &Arc<Self>,
+        database: u32,
+        operation: &Operation,
+    ) -> Result<Option<Applied>, kv::Error> {
+        let generation = self.generation(database, None).await?;
+        self.review_later(database, &generation);
         let applied = tokio::select! {
             biased;
-            applied = self.at_all(&generation, operation) => applied,
-            () = self.outdated(generation.number) => Err(Failure::ManagerLost),
+            applied = self.at_all(database, &generation, operation) => applied,
+            () = self.outdated(database, generation.number) => Err(Failure::ManagerLost),
         };
         match applied {
             Ok(applied) => Ok(Some(applied)),
             Err(Failure::Late) => Ok(None),
-            Err(Failure::ManagerLost) => self.generation(Some(generation.number)).await.map(|_| None),
+            Err(Failure::ManagerLost) => {
+                self.generation(database, Some(generation.number)).await.map(|_| None)
+            }
         }
     }
 
     /// ADL6.
-    async fn at_all(&self, generation: &Generation, operation: &Operation) -> Result<Applied, Failure> {
-        let at = |manager, operation| self.at_one(generation.number, manager, operation);
+    async fn at_all(
+        &self,
+        database: u32,
+        generation: &Generation,
+        operation: &Operation,
+    ) -> Result<Applied, Failure> {
+        let at = |manager, operation| self.at_one(database, generation.number, manager, operation);
         let (primary, secondary) = match generation.managers[..] {
             [only] => return at(only, operation.clone()).await,
             [primary, secondary] => (at(primary, operation.clone()), secondary),
@@ -137,23 +154,31 @@ impl NodeAdvisory {
 
     async fn at_one(
         &self,
+        database: u32,
         generation: u64,
         manager: Manager,
         operation: Operation,
     ) -> Result<Applied, Failure> {
         let ((node, table), number) = (manager, (self.store.lease_epoch(), self.next_number()));
-        match self.ask(node, &Request::Apply { table, number, operation }, ANSWER_WAIT_MAX).await {
+        match self.ask(database, node, &Request::Apply { table, number, operation }, ANSWER_WAIT_MAX).await {
             Some(Answer::Late) => Err(Failure::Late),
             answer => answer.and_then(|answer| Applied::of(generation, answer)).ok_or(Failure::ManagerLost),
         }
     }
 
     /// One call of a gateway, which may be this one.
-    pub(super) async fn ask(&self, node: NodeId, request: &Request, wait_max: Duration) -> Option<Answer> {
+    pub(super) async fn ask(
+        &self,
+        database: u32,
+        node: NodeId,
+        request: &Request,
+        wait_max: Duration,
+    ) -> Option<Answer> {
         let answer = if node == self.store.node() {
-            self.serve(node, request).await
+            self.serve(node, database, request).await
         } else {
-            let answer = self.store.ask_gateway(node, encode(self.store.now(), request), wait_max).await;
+            let message = encode_request(self.store.now(), request, database);
+            let answer = self.store.ask_gateway(node, message, wait_max).await;
             answer.and_then(|bytes| self.receive(bytes))
         };
         answer.inspect_err(|error| tracing::debug!(%node, %error, "a manager of advisory locks failed")).ok()
@@ -170,19 +195,23 @@ impl NodeAdvisory {
 
     /// Answers another gateway's message, for which [`is_request`](super::is_request) holds.
     pub(crate) async fn answer(&self, from: NodeId, message: Bytes) -> Result<Bytes, kv::Error> {
-        let answer = self.serve(from, &self.receive(message)?).await?;
+        let (request, database): (Request, u32) = self.receive(message)?;
+        let answer = self.serve(from, database, &request).await?;
         Ok(encode(self.store.now(), &answer))
     }
 
-    async fn serve(&self, from: NodeId, request: &Request) -> Result<Answer, kv::Error> {
+    async fn serve(&self, from: NodeId, database: u32, request: &Request) -> Result<Answer, kv::Error> {
         let tables = || lock(&self.tables);
         Ok(match request {
-            Request::Apply { table, number, operation } => tables().apply(*table, from, *number, operation),
-            Request::Seal { table } => tables().seal(*table),
-            Request::Install { follows, entries } => {
-                tables().install(*follows, self.env.random.next_u64(), entries)
+            Request::Apply { table, number, operation } => {
+                tables().entry(database).or_default().apply(*table, from, *number, operation)
             }
-            Request::Reclaim { generation } => Answer::Entries(self.report(*generation).await?),
+            Request::Seal { table } => tables().entry(database).or_default().seal(*table),
+            Request::Install { follows, entries } => {
+                tables().entry(database).or_default().install(*follows, self.env.random.next_u64(), entries)
+            }
+            Request::Reclaim { generation } => Answer::Entries(self.report(database, *generation).await?),
+            Request::Epoch => Answer::Epoch(self.lease()?.0),
         })
     }
 }

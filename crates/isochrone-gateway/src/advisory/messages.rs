@@ -1,6 +1,7 @@
 //! What gateways send to the managers of advisory locks, as bytes (`docs/formats/cluster-messages.md`).
 //!
-//! Requests and answers begin alike: the version, [`KIND`], and the sender's clock.
+//! Requests and answers begin alike: the version, [`KIND`], and the sender's clock. A request ends with the
+//! oid of its database.
 
 use isochrone_base::codec::{DecodeError, Reader, put_ts};
 use isochrone_base::{Bytes, NodeId, Timestamp};
@@ -61,6 +62,8 @@ pub(super) enum Request {
     Reclaim {
         generation: u64,
     },
+    /// Answers the epoch of the gateway's running lease.
+    Epoch,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -74,6 +77,7 @@ pub(super) enum Answer {
     Late,
     /// The table is sealed or lost.
     Gone,
+    Epoch(u64),
 }
 
 /// Is this a message about advisory locks?
@@ -85,6 +89,14 @@ pub(super) fn encode(clock: Timestamp, message: &impl Wire) -> Bytes {
     let mut out = vec![VERSION, KIND];
     put_ts(&mut out, clock);
     message.put(&mut out);
+    out.into()
+}
+
+pub(super) fn encode_request(clock: Timestamp, request: &Request, database: u32) -> Bytes {
+    let mut out = vec![VERSION, KIND];
+    put_ts(&mut out, clock);
+    request.put(&mut out);
+    database.put(&mut out);
     out.into()
 }
 
@@ -134,8 +146,9 @@ variants! {
         1 Seal { table },
         2 Install { follows, entries },
         3 Reclaim { generation },
+        4 Epoch,
     }
-    Answer { 0 Entries(entries), 1 Full(entries), 2 Installed(table), 3 Late, 4 Gone, }
+    Answer { 0 Entries(entries), 1 Full(entries), 2 Installed(table), 3 Late, 4 Gone, 5 Epoch(epoch), }
 }
 
 impl Wire for NodeId {
@@ -176,13 +189,15 @@ mod tests {
         let operation =
             Operation::Acquire { entry, ended: vec![(NodeId(1), 2)], queues: true, passes: false };
         comes_back(Request::Apply { table: u64::MAX, number: (1, 2), operation });
+        let sent = decode(encode_request(Timestamp(9), &Request::Epoch, 16_384));
+        assert_eq!(sent, Ok((Timestamp(9), (Request::Epoch, 16_384_u32))));
         comes_back(Request::Install { follows: 8, entries: vec![entry; 2] });
         [Answer::Full(vec![entry]), Answer::Installed(3), Answer::Gone].into_iter().for_each(comes_back);
     }
 
     proptest::proptest! {
         #[test]
-        fn garbage_never_panics(variant in 0..5_u8, rest: Vec<u8>) {
+        fn garbage_never_panics(variant in 0..6_u8, rest: Vec<u8>) {
             let bytes = Bytes::from([&encode(Timestamp(1), &variant)[..], &rest].concat());
             let _ = (decode::<Request>(bytes.clone()), decode::<Answer>(bytes));
         }

@@ -2,8 +2,8 @@
 //!
 //!     key `a` class number [database]     version, count, holders and waiters
 //!
-//! Invariant ADL12: rows change only while there is no record of managers. The first managers begin with the
-//! rows as they are after that, so a lock stays exclusive across the end of the upgrade.
+//! Invariant ADL12: rows change only while their database has no record of managers. Its first managers begin
+//! with the rows as they are after that, so a lock stays exclusive across the end of the upgrade.
 
 use std::time::Duration;
 
@@ -54,15 +54,23 @@ fn entries(node: &NodeAdvisory, tag: Tag, row: Bytes) -> Result<impl Iterator<It
 }
 
 /// One attempt to apply an operation to the stored rows. `None`: another one is needed.
-pub(super) async fn apply(node: &NodeAdvisory, operation: &Operation) -> Result<Option<Applied>, kv::Error> {
-    match transact(node, operation).await {
+pub(super) async fn apply(
+    node: &NodeAdvisory,
+    database: u32,
+    operation: &Operation,
+) -> Result<Option<Applied>, kv::Error> {
+    match transact(node, database, operation).await {
         // The same again does no harm: the row names the session.
         Err(kv::Error::Serialization(_) | kv::Error::Deadlock | kv::Error::Unknown(_)) => Ok(None),
         result => result,
     }
 }
 
-async fn transact(node: &NodeAdvisory, operation: &Operation) -> Result<Option<Applied>, kv::Error> {
+async fn transact(
+    node: &NodeAdvisory,
+    database: u32,
+    operation: &Operation,
+) -> Result<Option<Applied>, kv::Error> {
     let read_only = operation.session().is_none();
     let mut options = TxnOptions { read_only, lock_wait_max: ROW_WAIT_MAX, ..TxnOptions::default() };
     let tags = match operation {
@@ -82,7 +90,7 @@ async fn transact(node: &NodeAdvisory, operation: &Operation) -> Result<Option<A
         stored.push((tag, row));
     }
     // ADL12. This node is about to learn of the new version.
-    if Generation::read(&mut *txn).await?.is_some() {
+    if Generation::read(&mut *txn, database).await?.is_some() {
         return Ok(None);
     }
     let mut rows = Rows::new(all);
@@ -102,14 +110,20 @@ async fn transact(node: &NodeAdvisory, operation: &Operation) -> Result<Option<A
     Ok(Applied::of(0, answer))
 }
 
-/// The entries of all rows. Their keys are added to `keys`.
-pub(super) async fn read_all(node: &NodeAdvisory, keys: &mut Vec<Key>) -> Result<Vec<Entry>, kv::Error> {
+/// The entries of a database's rows. Their keys are added to `keys`.
+pub(super) async fn read_all(
+    node: &NodeAdvisory,
+    database: u32,
+    keys: &mut Vec<Key>,
+) -> Result<Vec<Entry>, kv::Error> {
     let mut txn = node.store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
-    let (mut all, mut rest) = (Vec::new(), Some(KeyRange::prefix(&keyspace::ADVISORY)));
+    // The records of managers lie before them, and perhaps in other regions.
+    let rows = KeyRange { start: keyspace::advisory_key(1, 0), ..KeyRange::prefix(&keyspace::ADVISORY) };
+    let (mut all, mut rest) = (Vec::new(), Some(rows));
     while let Some(range) = rest.filter(|_| !bank::has("advisory-rows-not-adopted")) {
         let page = txn.scan(&range, ScanOptions { reverse: false, rows_max: PAGE_ROWS }).await?;
         for (key, row) in page.rows {
-            if let Some(tag) = Tag::of_key(&key) {
+            if let Some(tag) = Tag::of_key(&key).filter(|tag| tag.database() == database) {
                 all.extend(entries(node, tag, row)?);
                 keys.push(key.to_vec());
             }

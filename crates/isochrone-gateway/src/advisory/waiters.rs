@@ -143,10 +143,13 @@ impl NodeAdvisory {
         let is_asked_for = |claims: &Claims| of.is_none_or(|pid| pid == claims.activity.pid());
         let waiters = Vec::from_iter(self.waiters().filter(|(claims, ..)| is_asked_for(claims)));
         let tags = BTreeSet::from_iter(waiters.iter().map(|(_, waiter, _)| waiter.tag));
-        // Stored rows are read side by side, and a manager is asked once.
-        let tags = Vec::from_iter(tags);
+        // Stored rows are read side by side, and the managers of each database are asked once.
+        let mut tags = Vec::from_iter(tags);
+        tags.sort_by_key(|tag| tag.database());
         let reads = Vec::from_iter(
-            tags.chunks(self.batch_max()).map(|tags| self.apply(Operation::Read(tags.to_vec()))),
+            tags.chunk_by(|a, b| a.database() == b.database())
+                .flat_map(|tags| tags.chunks(self.batch_max()))
+                .map(|tags| self.apply(tags[0].database(), Operation::Read(tags.to_vec()))),
         );
         let rows = Rows::new(try_join_all(reads).await?.into_iter().flat_map(|read| read.entries).collect());
         let wait = |(claims, waiter, (ticket, since)): (Arc<Claims>, Waiter, (u64, i64))| {

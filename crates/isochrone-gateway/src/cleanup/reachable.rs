@@ -5,7 +5,7 @@
 //! | a table or a materialized view, its statistics and marks | its descriptor, in any database |
 //! | an index, complete or not | its entry in that descriptor |
 //! | a topic, its inboxes and offsets | its descriptor |
-//! | a temporary table and its indexes | its marker (TM2) |
+//! | a temporary table of an earlier release | its marker (TM3) |
 //! | a dropped table and its indexes | an intent (SW4), then a record of [`crate::dropped`] |
 //! | the large objects and consumer groups of a created database | the database's descriptor |
 //!

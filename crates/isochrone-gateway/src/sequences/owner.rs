@@ -123,8 +123,8 @@ impl NodeSequences {
     /// Takes or renews the lease, and draws `count` values for requests that began before this call. They need no
     /// lease that still runs: at the commit, they were the lowest that nobody had.
     ///
-    /// Another gateway is deposed only if it is `silent` or slow, and its lease is over. One that is merely
-    /// idle is asked first, because it still has the rest of its block.
+    /// Another gateway is deposed only if it is `silent`, slow or abroad, and its lease is over. One that is
+    /// merely idle is asked first, because it still has the rest of its block.
     pub(super) async fn acquire(
         &self,
         counter: u32,
@@ -149,7 +149,8 @@ impl NodeSequences {
         if let Some(owner) = Owner::read(&mut *txn, counter).await?
             && owner.node != node
             && (txn.read_ts() <= owner.until
-                || silent != Some(owner.node) && self.is_worth_asking(owner.node))
+                || silent != Some(owner.node)
+                    && self.is_worth_asking(counter, owner.node, owner.until == Timestamp::MIN))
         {
             return Ok(Acquired::Elsewhere(owner.node));
         }

@@ -4,8 +4,11 @@
 //! question to the owner, or a transaction that makes this gateway the owner. The same task renews and hands over,
 //! so those never overlap.
 //!
-//! Invariant SQ7: a round serves only requests that began before it did. A later one could get a value below one that
-//! another session already has.
+//! Invariants
+//!   SQ7  A round serves only requests that began before it did. A later one could get a value below one that
+//!        another session already has.
+//!   SQ8  A gateway in a sequence's home region waits for an owner abroad only while that one's lease runs,
+//!        and then gets the sequence with its first request.
 //!
 //! Failure: requests fail with 57P03 after [`ROUND_WAIT_MAX`] without an owner that answers or lets its lease end.
 //! Values whose answer is lost become a gap.
@@ -24,7 +27,7 @@ use isochrone_types::{Error, SqlState};
 use tokio::sync::oneshot;
 
 use super::messages::{Answer, Position, Request};
-use super::owner::{Acquired, LEASE};
+use super::owner::{Acquired, LEASE, owner_key};
 use super::{Drawn, NodeSequences};
 
 /// An owner that takes longer to answer counts as silent.
@@ -147,9 +150,22 @@ impl NodeSequences {
         *write(&self.queues.slow_nodes) = nodes;
     }
 
-    /// Whether an owner without a lease is asked for the rest of its block. A slow one is not worth the wait.
-    pub(super) fn is_worth_asking(&self, owner: NodeId) -> bool {
-        !self.queues.is_slow(owner) || bank::has("slow-idle-owner-is-asked")
+    /// Whether an owner without a lease is asked for the rest of its block. A slow one is not worth the wait,
+    /// nor is one abroad, unless it has just been handed the sequence.
+    pub(super) fn is_worth_asking(&self, counter: u32, owner: NodeId, is_new: bool) -> bool {
+        let is_far = !is_new && self.comes_home(counter, owner, self.store.node());
+        (!self.queues.is_slow(owner) || bank::has("slow-idle-owner-is-asked"))
+            && (!is_far || bank::has("idle-owner-abroad-is-asked"))
+    }
+
+    /// Would the sequence enter its home region, if it went from one gateway to the other (SQ8)?
+    fn comes_home(&self, counter: u32, from: NodeId, to: NodeId) -> bool {
+        let Some(placement) = self.store.placement() else { return false };
+        let Some(policy) = placement.known_policy() else { return false };
+        policy.home_of_movable(&owner_key(counter)).is_some_and(|home| {
+            let is_at_home = |node| placement.region_of(node).as_deref() == Some(home);
+            is_at_home(to) && !is_at_home(from)
+        })
     }
 
     async fn draw_for(self: &Arc<Self>, user: NodeId, counter: u32, start: i128, count: u32) -> Reply {
@@ -157,12 +173,15 @@ impl NodeSequences {
         let served = self.draw_as_owner(counter, count.into());
         let is_slow = self.queues.is_slow(self.store.node()) && !bank::has("delayed-owner-stays");
         let may_succeed = remote && (!self.queues.is_slow(user) || bank::has("slow-user-gets-the-sequence"));
+        let comes_home = remote
+            && self.comes_home(counter, self.store.node(), user)
+            && !bank::has("busy-owner-stays-abroad");
         let mut reply = None;
         self.enqueue(counter, start, |queue| {
             let streak =
                 queue.streak.filter(|(last, _)| *last == user).map_or(1, |(_, n)| n.saturating_add(1));
             queue.streak = Some((user, streak));
-            if may_succeed && streak >= HANDOVER_AFTER {
+            if may_succeed && (streak >= HANDOVER_AFTER || comes_home) {
                 (queue.successor, queue.streak) = (Some(Some(user)), None);
             }
             let earlier = queue.quick_user.filter(|_| !bank::has("busy-slow-owner-stays"));
@@ -235,8 +254,9 @@ impl NodeSequences {
     /// SQ7: `waiters` only shrinks from here on.
     async fn round(&self, counter: u32, start: i128, mut waiters: Vec<Waiter>, owner: Option<NodeId>) {
         // Who asks this gateway may know better that it is the owner.
-        let owner =
-            owner.filter(|node| waiters.iter().all(|waiter| !waiter.remote) && self.is_worth_asking(*node));
+        let owner = owner.filter(|node| {
+            waiters.iter().all(|waiter| !waiter.remote) && self.is_worth_asking(counter, *node, false)
+        });
         let mut drawn = self.in_time(self.find_values(counter, start, &mut waiters, owner)).await;
         for waiter in waiters {
             let part = match &mut drawn {

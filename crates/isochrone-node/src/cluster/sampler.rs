@@ -42,7 +42,7 @@ pub(crate) struct Sampler {
 fn is_movable(key: &[u8]) -> bool {
     let is_of_a_user = keyspace::table_of(key).is_some_and(|table| table >= keyspace::FIRST_USER_TABLE);
     (is_of_a_user && key.len() >= INDEX_PREFIX_BYTES && keyspace::inbox_of(key).is_none())
-        || keyspace::SEQUENCES_AND_NOTIFICATIONS.iter().any(|prefix| key.starts_with(prefix))
+        || keyspace::MOVABLE_SYSTEM_KEYS.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// A key shortly before the end of a range that has more than one.

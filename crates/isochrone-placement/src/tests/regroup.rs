@@ -298,7 +298,7 @@ fn busy_notifications_leave_the_meta_range_with_the_sequences() {
     bank::assert_finds("sequences-stay-in-the-meta-range", || {
         let mut loaded = Loaded::new(1, 3, &[]);
         loaded.rest(|_| vec![keyspace::NOTIFICATION.to_vec(), key(0, 0, 0)]);
-        let keys = keyspace::SEQUENCES_AND_NOTIFICATIONS.map(KeyRange::prefix);
+        let keys = keyspace::MOVABLE_SYSTEM_KEYS.map(KeyRange::prefix);
         assert_eq!(loaded.shard_of(&keyspace::NOTIFICATION).at.ranges, keys.into_iter().collect());
         assert!(loaded.explained(&key(0, 0, 0)).contains("never share a shard with tables"));
     });

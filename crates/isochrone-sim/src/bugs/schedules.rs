@@ -3,7 +3,7 @@
 use isochrone_base::bank::{self, Bug};
 use isochrone_base::version::NEWEST;
 
-use crate::script::regions::copies;
+use crate::script::regions::{copies, homes};
 use crate::script::{
     advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
     exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
@@ -68,6 +68,13 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("slow-idle-owner-is-asked", half_failures::idle_sequence_at_a_delayed_node),
     ("late-values-are-dropped", half_failures::late_values),
     ("change-waits-for-the-sync", half_failures::change_without_the_leaders_sync),
+    ("sequences-ignore-their-zone", homes::sequence_follows_its_table),
+    ("each-sequence-keeps-a-shard", homes::sequence_follows_its_table),
+    ("idle-owner-abroad-is-asked", homes::sequence_comes_home),
+    ("busy-owner-stays-abroad", homes::sequence_comes_home),
+    ("advisory-managers-stay-abroad", homes::managers_follow_the_home),
+    ("near-holder-is-looked-up-abroad", homes::neighbours_contend),
+    ("lone-manager-is-forgotten", homes::lone_manager_is_lost::<true>),
     ("sequence-reads-one-by-one", half_failures::sequence_over_slow_links),
     ("busy-slow-owner-stays", half_failures::busy_sequence_at_a_slow_node),
     ("slow-user-gets-the-sequence", half_failures::busy_sequence_at_a_slow_node),

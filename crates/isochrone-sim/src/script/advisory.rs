@@ -8,6 +8,7 @@ use std::time::Duration;
 use isochrone_base::codec::Reader;
 use isochrone_base::version::NEWEST;
 use isochrone_base::{Bytes, NodeId, keyspace};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_node::cluster::liveness::LEASE;
 use isochrone_node::cluster::message::Kind;
 use isochrone_types::{Datum, Error};
@@ -87,7 +88,7 @@ impl Locks {
     }
 
     fn managers(&self, node: NodeId) -> Result<Vec<NodeId>, String> {
-        Ok(self.gateway(node)?.database.advisory().managers())
+        Ok(self.gateway(node)?.database.advisory().managers(FIRST_DATABASE))
     }
 
     fn begin(&mut self, node: NodeId, function: &str, lock: i64) -> Result<Statement, String> {

@@ -7,6 +7,7 @@ pub mod copies;
 pub mod costs;
 pub mod cut_off;
 pub mod global;
+pub mod homes;
 pub mod logins;
 pub mod non_voters;
 pub mod outages;

@@ -72,6 +72,12 @@ impl Client {
         self.0.take_notices().iter().any(|notice| notice.severity == "WARNING")
     }
 
+    /// The payloads of the notifications that have come since the last call.
+    pub(crate) fn take_payloads(&mut self) -> Result<Vec<String>, Error> {
+        let all = std::iter::from_fn(|| self.0.take_notification().transpose());
+        all.map(|notification| notification.map(|n| n.payload.clone())).collect()
+    }
+
     /// As [`Client::run`], for whoever takes the rows as they come.
     pub(crate) async fn run_into(
         &mut self,

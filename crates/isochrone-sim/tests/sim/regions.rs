@@ -1,7 +1,9 @@
 //! Clusters over three regions.
 
-use isochrone_sim::script::regions::{costs, residency, zones};
 mod alone;
+mod homes;
+
+use isochrone_sim::script::regions::{costs, residency, zones};
 
 #[test]
 fn plain_reads_and_writes_stay_in_their_region() {

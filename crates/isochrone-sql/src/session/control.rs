@@ -106,7 +106,7 @@ impl Session {
         if self.ctx.shared.objects.channels().is_pending() {
             cancel.guard_always(Box::pin(self.notifications.subscribe())).await?;
             let ctx = self.ctx.clone();
-            listen::enqueue(&ctx, self.transaction())?;
+            cancel.guard_always(Box::pin(listen::enqueue(&ctx, self.transaction()))).await?;
         }
         Ok(())
     }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use isochrone_base::KeyRange;
-use isochrone_base::keyspace::{TEMPORARY_TABLES, table_prefix};
-use isochrone_gateway::temporary::sweep_all;
+use isochrone_base::keyspace::{TEMPORARY_TABLES, index_prefix, table_prefix};
+use isochrone_base::{Bytes, KeyRange, bank};
+use isochrone_catalog::oids::TEMPORARY_OIDS;
+use isochrone_catalog::store::sequence_key;
+use isochrone_gateway::temporary::{TemporaryOid, sweep_all};
 use isochrone_kv::ScanOptions;
 
 use super::*;
@@ -14,8 +16,13 @@ const FILL: &str = "create temp table t (k serial, u int unique); insert into t 
 /// How many keys of tables and markers the store has, once background work is done.
 async fn stored_keys(db: &Frontend) -> usize {
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (range, options) = (KeyRange::prefix(&[1]), ScanOptions { reverse: false, rows_max: 1_000 });
-    db.store().begin(Default::default()).scan(&range, options).await.unwrap().rows.len()
+    let (mut rest, options) = (Some(KeyRange::prefix(&[1])), ScanOptions { reverse: false, rows_max: 1_000 });
+    let (mut txn, mut count) = (db.store().begin(Default::default()), 0);
+    while let Some(range) = rest {
+        let page = txn.scan(&range, options).await.unwrap();
+        (count, rest) = (count + page.rows.len(), page.rest);
+    }
+    count
 }
 
 #[tokio::test(start_paused = true)]
@@ -43,22 +50,67 @@ async fn sessions_neither_see_nor_wait_for_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rows_go_with_their_session_or_after_a_restart() {
+async fn a_session_leaves_nothing_behind() {
     let db = database();
     for end in ["", "discard all", "truncate t", "begin; drop table t"] {
         let mut c = Client::new(&db).await;
         c.ok(FILL).await;
         sweep_all(&db).await.unwrap();
         assert_eq!(c.rows("select count(*) from t").await, ["2"]);
+        let oid: u32 = c.rows("select 't_k_seq'::regclass::oid").await[0].parse().unwrap();
+        assert!(TemporaryOid::find(&db, oid).is_some());
         c.ok(end).await;
         drop(c);
         assert_eq!(stored_keys(&db).await, 0, "{end}");
+        assert!(TemporaryOid::find(&db, oid).is_none(), "{end}");
     }
-    let mut c = Client::new(&db).await;
-    c.ok(FILL).await;
-    assert_ne!(stored_keys(&db).await, 0);
-    sweep_all(&database_over(db.store().clone())).await.unwrap();
+}
+
+/// TM3.
+#[tokio::test(start_paused = true)]
+async fn what_an_earlier_release_has_stored_is_swept() {
+    let db = database();
+    let marker = |kind: u32, id: u32| {
+        [index_prefix(4, db.store().node().0), [16_384, kind, id].map(u32::to_be_bytes).concat()].concat()
+    };
+    let mut txn = db.store().begin(Default::default());
+    for key in [marker(0, 100), index_prefix(100, 0), marker(1, 16_385), sequence_key(16_385)] {
+        txn.put(key, Some(Bytes::new())).unwrap();
+    }
+    txn.commit().await.unwrap();
+    assert_eq!(stored_keys(&db).await, 4);
+    sweep_all(&db).await.unwrap();
     assert_eq!(stored_keys(&db).await, 0);
+}
+
+/// TM2: the gateway goes through all its oids while only a savepoint has a table.
+#[test]
+fn an_oid_in_use_is_not_given_out_again() {
+    bank::assert_finds("temporary-oid-given-twice", || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.unwrap().block_on(async {
+            let mut c = Client::new(&database()).await;
+            c.ok(FILL).await;
+            c.ok("begin; savepoint s; drop table t").await;
+            let db = c.session.database().clone();
+            for _ in TEMPORARY_OIDS {
+                TemporaryOid::new(&db).await.unwrap();
+            }
+            c.ok("rollback to s; commit").await;
+            assert_eq!(c.rows("select nextval('t_k_seq')").await, ["3"]);
+        });
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_gateway_with_too_many_oids_uses_the_counter() {
+    let mut c = Client::new(&database()).await;
+    let (db, mut held) = (c.session.database().clone(), Vec::new());
+    for _ in 0..TEMPORARY_OIDS.len() / 2 {
+        held.push(TemporaryOid::new(&db).await.unwrap());
+    }
+    c.ok(FILL).await;
+    assert_eq!(c.rows("select 't'::regclass::oid < 20000, nextval('t_k_seq')").await, ["t|3"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -133,7 +185,7 @@ async fn replaced_rows_stay_while_a_cursor_needs_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sequences_leave_nothing_but_their_marker_in_the_store() {
+async fn sequences_leave_nothing_in_the_store() {
     let db = database();
     let mut c = Client::new(&db).await;
     c.ok("create temp table t (k serial); insert into t select from generate_series(1, 100)").await;

@@ -33,7 +33,7 @@ impl Notifications {
             let listener = self.listener.get_or_insert_with(|| {
                 db.notifier.listener(self.ctx.pid, self.ctx.database.oid, self.ctx.activity.account())
             });
-            db.notifier.catch_up(db.store().now()).await?;
+            db.notifier.catch_up(self.ctx.database.oid, db.store().now()).await?;
             let channels = shared.objects.channels();
             listener.set_channels(&channels.after_commit() | &channels.listening);
         }
@@ -49,8 +49,9 @@ impl Notifications {
         };
         self.rollback();
         if let Some(at) = at.filter(|_| notified) {
-            self.ctx.db.notifier.committed(at);
-            let _delivered_later = self.ctx.cancel.guard_always(self.ctx.db.notifier.catch_up(at)).await;
+            let (notifier, database) = (&self.ctx.db.notifier, self.ctx.database.oid);
+            notifier.committed(database, at);
+            let _delivered_later = self.ctx.cancel.guard_always(notifier.catch_up(database, at)).await;
         }
     }
 
@@ -81,15 +82,16 @@ impl Notifications {
 }
 
 /// Before COMMIT: writes the transaction's notifications.
-pub(crate) fn enqueue(ctx: &SessionContext, txn: &mut ActiveTxn) -> Result<(), Error> {
-    let (db, channels, database) = (&ctx.db, ctx.shared.objects.channels(), ctx.database.oid);
-    if !channels.pending.is_empty() {
+pub(crate) async fn enqueue(ctx: &SessionContext, txn: &mut ActiveTxn) -> Result<(), Error> {
+    let (db, database) = (&ctx.db, ctx.database.oid);
+    let pending = ctx.shared.objects.channels().pending.to_vec();
+    if !pending.is_empty() {
         // A read-only transaction may notify. It has nothing to commit, so one that can write takes its place.
         if txn.read_only && txn.kv.buffered_bytes() == 0 {
             std::mem::replace(&mut txn.kv, db.store().begin(TxnOptions::default())).rollback();
         }
         txn.notify_deadline =
-            notify::enqueue(&mut *txn.kv, db.store().now(), database, ctx.pid, &channels.pending)?;
+            notify::enqueue(&**db.store(), &mut *txn.kv, database, ctx.pid, &pending).await?;
     }
     Ok(())
 }

@@ -15,7 +15,6 @@ use isochrone_gateway::cleanup::request_sweep;
 use isochrone_gateway::database::Database;
 use isochrone_gateway::gateways::{self, Hold};
 use isochrone_gateway::locks::TxnLocks;
-use isochrone_gateway::temporary::remove_sequence;
 use isochrone_kv::{self as kv, BoxFuture};
 use isochrone_sched::CancelHandle;
 use isochrone_types::Error;
@@ -91,19 +90,6 @@ pub(super) fn run_actions(db: &Arc<Database>, actions: Vec<Action>) {
                 Action::FollowTable(_) => continue,
                 Action::ForgetSequence(oid) => {
                     db.sequences().forget(oid);
-                    continue;
-                }
-                Action::RemoveMarker(key) => {
-                    if let Err(error) = isochrone_jobs::state::update(&**db.store(), &key, |_| Ok(None)).await
-                    {
-                        tracing::debug!(%error, "the marker of a temporary relation goes with its session");
-                    }
-                    continue;
-                }
-                Action::RemoveSequence(oid) => {
-                    if let Err(error) = remove_sequence(&db, oid).await {
-                        tracing::debug!(%error, "the counter of a temporary sequence was not removed");
-                    }
                     continue;
                 }
             };
