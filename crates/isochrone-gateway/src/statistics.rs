@@ -87,7 +87,8 @@ pub async fn count_nodes(db: &Database) {
         return;
     }
     // A statement may be waiting, and the meta range may be in another region.
-    if let Some(placement) = db.store().placement().filter(|placement| placement.spans_regions()) {
+    let is_far = db.spans_regions() && !isochrone_base::bank::has("statistics-ask-another-region");
+    if let Some(placement) = db.store().placement().filter(|_| is_far) {
         db.statistics.counted(placement.peers_up());
     } else if let Some(others) = within(db, READ_WAIT_MAX, db.store().gateways()).await {
         db.statistics.counted(others.len());

@@ -117,6 +117,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("stale-reads-never-end", crate::script::regions::cut_off::one_node_serves_the_past),
     ("stale-read-outruns-its-catalog", crate::script::regions::cut_off::schema_changes_elsewhere),
     ("stale-read-of-a-cleared-replica", crate::script::regions::cut_off::index_is_dropped_elsewhere),
+    ("statistics-ask-another-region", crate::script::regions::outages::first_join),
     ("roster-misses-a-new-lease", crate::script::regions::schema_changes::gateway_returns),
     ("skipped-oids-stay-in-blocks", crate::script::regions::schema_changes::oids_are_skipped),
     ("upgrade-finished-early", upgrades::finish_after_each_node),

@@ -51,6 +51,8 @@ fn open(seed: u64, nodes_in_each: u32, settings: &[&str]) -> Result<Stage, Strin
         ],
     )?;
     stage.run_sql(OUTSIDE, settings)?;
+    stage.await_pinned(1, 2)?;
+    stage.await_pinned(2, 2)?;
     stage.keep_catalogs_fresh()?;
     stage.part_regions()?;
     stage.wait(LEASE)?;

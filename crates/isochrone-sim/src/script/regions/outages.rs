@@ -42,6 +42,19 @@ impl Stage {
         self.world.nodes().into_iter().filter(|node| region(*node) == wanted).collect()
     }
 
+    /// Waits until so many shards lie wholly in a region. Leaders split their shards by zone in their own time.
+    pub(super) fn await_pinned(&mut self, wanted: usize, shards: usize) -> Result<(), String> {
+        let end = self.now() + 2 * SET_UP_MAX;
+        while self.now() < end {
+            let survey = self.balanced()?;
+            let is_there = |nodes: Vec<NodeId>| nodes.into_iter().all(|node| region(node) == wanted);
+            if survey.shards.iter().filter(|shard| is_there(shard.at.members.all())).count() >= shards {
+                return Ok(());
+            }
+        }
+        Err(format!("fewer than {shards} shards have come to region {wanted}"))
+    }
+
     /// Starts the task of each gateway that reads a stale catalog, as a real node does.
     pub(super) fn keep_catalogs_fresh(&mut self) -> Result<(), String> {
         for node in self.up() {
@@ -146,5 +159,24 @@ pub fn another_region_is_lost(seed: u64, lost: usize, loss: Loss) -> Result<(), 
     match complaints.is_empty() {
         true => Ok(()),
         false => Err(format!("RL1: {}", complaints.join("\n"))),
+    }
+}
+
+/// A gateway's first plan that needs statistics waits for no other region.
+pub fn first_join(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_regions(seed, 1)?;
+    let schema = [
+        "CREATE TABLE t (id int PRIMARY KEY, n int)",
+        "ALTER TABLE t CONFIGURE ZONE USING num_replicas = 1, constraints = '[+region=1]'",
+        "INSERT INTO t VALUES (1, 1)",
+    ];
+    stage.run_sql(CLIENT, &schema)?;
+    stage.await_pinned(1, 1)?;
+    stage.part_regions()?;
+    let began = stage.now();
+    stage.run_sql(CLIENT, &["SELECT count(*) FROM t a JOIN t b ON a.id = b.n"])?;
+    match stage.now() - began {
+        took if took > USUAL_MAX => Err(format!("RL1: a join of local tables takes {took:?}")),
+        _ => Ok(()),
     }
 }

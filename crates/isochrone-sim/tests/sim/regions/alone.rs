@@ -66,6 +66,11 @@ fn a_region_alone_serves_the_past_for_its_grace_period() {
 }
 
 #[test]
+fn a_region_alone_reads_the_replicas_of_all_its_nodes() {
+    assert_eq!(cut_off::serves_the_past(2, 3), Ok(()));
+}
+
+#[test]
 fn a_region_alone_serves_nothing_by_default_or_after_a_restart() {
     assert_eq!(cut_off::fails_closed(3), Ok(()));
 }
