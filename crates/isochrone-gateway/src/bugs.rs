@@ -54,9 +54,9 @@ isochrone_base::bugs! {
     "login-with-outdated-defaults" [DS4] "a session begins with defaults that are older than the catalog";
     "seal-skipped-after-a-fence" [GW8] "DDL commits on a table that a new gateway is using";
     "skipped-oids-stay-in-blocks" [ID1] "a gateway gives out an oid that a restored object has";
-    "stale-reads-never-end" [CO1] "a gateway that is cut off serves stale reads after the grace period";
-    "stale-read-outruns-its-catalog" [CO2] "a gateway that is cut off reads rows that are newer than its catalog";
-    "statistics-ask-another-region" [RL1] "a plan for local tables waits for the meta range";
+    "stale-reads-never-end" [CUT1] "a gateway that is cut off serves stale reads after the grace period";
+    "stale-read-outruns-its-catalog" [CUT2] "a gateway that is cut off reads rows that are newer than its catalog";
+    "statistics-ask-another-region" [RGN1] "a plan for local tables waits for the meta range";
     "setval-repeated" [SIM60] "a statement that is retried sets its sequence again";
     "delayed-owner-stays" [SIM90 SIM91] "a delayed gateway keeps the sequences that it owns";
     "idle-owner-abroad-is-asked" [SQ8] "a gateway at home asks a far one whose lease has long ended";

@@ -5,11 +5,11 @@
 //!     the grace period ends, a new lease begins, or the process does: they stop
 //!
 //! Invariants
-//!   CO1  Without a lease nothing is served later than the grace period after the lease's end, by the monotonic clock
-//!        and by the node's time, nor by a process that has not read the catalog under that lease.
-//!   CO2  Such a read is at or below the timestamp up to which the catalog is verified, so it has the schema of its time.
-//!   CO3  It counts only if afterwards no replica that it may have read has been cleared since that timestamp. An index
-//!        that is dropped elsewhere loses its old versions too, and replicas may hear of that before the gateway does.
+//!   CUT1  Without a lease nothing is served later than the grace period after the lease's end, by the monotonic clock
+//!         and by the node's time, nor by a process that has not read the catalog under that lease.
+//!   CUT2  Such a read is at or below the timestamp up to which the catalog is verified, so it has the schema of its time.
+//!   CUT3  It counts only if afterwards no replica that it may have read has been cleared since that timestamp. An index
+//!         that is dropped elsewhere loses its old versions too, and replicas may hear of that before the gateway does.
 //!
 //! Failure: 57P03. Rights are those that were known last, which is why the setting is off by default.
 
@@ -44,7 +44,7 @@ struct Noted {
 /// The state of a gateway that serves reads of the past without a lease.
 #[derive(Clone, Copy, Debug)]
 pub struct CutOff {
-    /// No read may be later (CO2).
+    /// No read may be later (CUT2).
     pub verified_to: Timestamp,
     /// What is left of the grace period.
     pub left: Duration,
@@ -93,7 +93,7 @@ impl Database {
         Some(monotonic.max(Duration::from_micros(now.micros() - lease.micros())))
     }
 
-    /// Reads the catalog's version, if the grace period is on (CO2).
+    /// Reads the catalog's version, if the grace period is on (CUT2).
     pub(crate) async fn verify_catalog(&self) -> Result<(), Error> {
         if self.grace_period().is_zero() {
             return Ok(());
@@ -110,7 +110,7 @@ impl Database {
         Ok(())
     }
 
-    /// `None`: this gateway has a lease, or may serve nothing (CO1).
+    /// `None`: this gateway has a lease, or may serve nothing (CUT1).
     pub fn cut_off(&self) -> Option<CutOff> {
         let (over_for, grace_period) = (self.lease_over_for()?, self.grace_period());
         let is_endless = !grace_period.is_zero() && bank::has("stale-reads-never-end");
@@ -140,8 +140,8 @@ impl Database {
         }
     }
 
-    /// The newest timestamp at which the replicas within reach can answer for their parts of these ranges (CO2). Fails if
-    /// reads of them do not count, before or after they are made (CO1, CO3).
+    /// The newest timestamp at which the replicas within reach can answer for their parts of these ranges (CUT2). Fails if
+    /// reads of them do not count, before or after they are made (CUT1, CUT3).
     pub async fn readable_when(&self, cut_off: &CutOff, ranges: &[KeyRange]) -> Result<Timestamp, Error> {
         let placement = self.store().placement().ok_or_else(|| lost_contact(self))?;
         let readable = placement.readable_within_reach(ranges, cut_off.verified_to).await;

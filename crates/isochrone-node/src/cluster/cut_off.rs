@@ -1,4 +1,4 @@
-//! What a node without a schema lease can still read: the past, at the replicas that it reaches. The rules are CO1 to CO3
+//! What a node without a schema lease can still read: the past, at the replicas that it reaches. The rules are CUT1 to CUT3
 //! in `isochrone_gateway::cut_off`.
 //!
 //! How it fails: a replica that does not answer is left out. A read that needs it fails after a few attempts.

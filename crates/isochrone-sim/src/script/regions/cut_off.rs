@@ -1,4 +1,4 @@
-//! Region 1 is cut off, and serves reads of the past for a while (CO1 to CO3).
+//! Region 1 is cut off, and serves reads of the past for a while (CUT1 to CUT3).
 
 use std::time::Duration;
 
@@ -125,17 +125,17 @@ pub fn serves_the_past(seed: u64, nodes_in_each: u32) -> Result<(), String> {
             ("CREATE TABLE fresh (id int)".into(), "57P03"),
             ("SET CLUSTER SETTING stale_read_grace_period = '1h'".into(), "57P03"),
         ] {
-            expect(&mut stage, "CO2", node, &statements, wanted)?;
+            expect(&mut stage, "CUT2", node, &statements, wanted)?;
         }
         let before_the_cut = stage.now() - lost_at + LEASE + Duration::from_secs(5);
         let exact =
             format!("SELECT sum(n) FROM shared AS OF SYSTEM TIME '-{}ms'", before_the_cut.as_millis());
-        expect(&mut stage, "CO2", node, &exact, "100")?;
+        expect(&mut stage, "CUT2", node, &exact, "100")?;
     }
     stage.wait((lost_at + GRACE_PERIOD).saturating_sub(stage.now() + LEASE))?;
-    expect(&mut stage, "CO1", CLIENT, SUM, "100")?;
+    expect(&mut stage, "CUT1", CLIENT, SUM, "100")?;
     stage.wait(LEASE)?;
-    expect(&mut stage, "CO1", CLIENT, SUM, "57P03")?;
+    expect(&mut stage, "CUT1", CLIENT, SUM, "57P03")?;
     stage.cut_region(1, false);
     stage.until(SET_UP_MAX, "a lease begins", |s| s.node(CLIENT).is_some_and(|n| n.cluster.has_contact()))?;
     stage.wait(LEASE)?;
@@ -154,14 +154,14 @@ pub fn fails_closed(seed: u64) -> Result<(), String> {
     await_loss_of_leases(&mut stage)?;
     let got = ask(&mut stage, CLIENT, SUM);
     if !got.starts_with("57P03") {
-        return Err(format!("CO1: without the setting, a stale read gives {got}"));
+        return Err(format!("CUT1: without the setting, a stale read gives {got}"));
     }
     drop(stage);
 
     let mut stage = open(seed, 1, &[TURN_ON])?;
     stage.cut_region(1, true);
     await_loss_of_leases(&mut stage)?;
-    expect(&mut stage, "CO1", CLIENT, SUM, "100")?;
+    expect(&mut stage, "CUT1", CLIENT, SUM, "100")?;
     stage.kill(CLIENT);
     stage.wait(PROMPT)?;
     stage.restart(CLIENT);
@@ -169,7 +169,7 @@ pub fn fails_closed(seed: u64) -> Result<(), String> {
     let state = stage.node(CLIENT).and_then(|node| node.cluster.describe_cut_off());
     match (state, ask(&mut stage, CLIENT, SUM)) {
         (None, got) if got != "100" => Ok(()),
-        (state, got) => Err(format!("CO1: after a restart, a stale read gives {got}: {state:?}")),
+        (state, got) => Err(format!("CUT1: after a restart, a stale read gives {got}: {state:?}")),
     }
 }
 
@@ -199,11 +199,11 @@ fn replicas_go_on(seed: u64, statements: &[&str]) -> Result<Stage, String> {
 /// A column is renamed and then written. Those rows must not be read under the old schema.
 pub fn schema_changes_elsewhere(seed: u64) -> Result<(), String> {
     let changes = ["ALTER TABLE shared RENAME COLUMN n TO other", "UPDATE shared SET other = 0"];
-    expect(&mut replicas_go_on(seed, &changes)?, "CO2", CLIENT, SUM, "100")
+    expect(&mut replicas_go_on(seed, &changes)?, "CUT2", CLIENT, SUM, "100")
 }
 
 /// An index is dropped, and its entries are cleared in region 1 too.
 pub fn index_is_dropped_elsewhere(seed: u64) -> Result<(), String> {
     let read = "SELECT count(*) FROM shared AS OF SYSTEM TIME with_max_staleness('10min') WHERE n = 40";
-    expect(&mut replicas_go_on(seed, &["DROP INDEX by_n"])?, "CO3", CLIENT, read, "57P03")
+    expect(&mut replicas_go_on(seed, &["DROP INDEX by_n"])?, "CUT3", CLIENT, read, "57P03")
 }

@@ -1,6 +1,6 @@
 //! A region is lost, and the work that lies wholly in another goes on at its usual speed.
 //!
-//! Invariant RL1: while one region of three is dead or cut off, no login and no statement on tables that are pinned
+//! Invariant RGN1: while one region of three is dead or cut off, no login and no statement on tables that are pinned
 //! to their gateway's region fails, or waits for another region.
 
 use std::sync::Arc;
@@ -154,11 +154,11 @@ pub fn another_region_is_lost(seed: u64, lost: usize, loss: Loss) -> Result<(), 
         Loss::Power => stage.nodes_of(lost).into_iter().for_each(|node| stage.restart(node)),
         Loss::Links => stage.cut_region(lost, false),
     }
-    stage.until(4 * SET_UP_MAX, "RL1: the clients end", |_| clients.iter().all(Part::is_done))?;
+    stage.until(4 * SET_UP_MAX, "RGN1: the clients end", |_| clients.iter().all(Part::is_done))?;
     let complaints = Vec::from_iter(clients.iter().filter_map(Part::take).flatten());
     match complaints.is_empty() {
         true => Ok(()),
-        false => Err(format!("RL1: {}", complaints.join("\n"))),
+        false => Err(format!("RGN1: {}", complaints.join("\n"))),
     }
 }
 
@@ -176,7 +176,7 @@ pub fn first_join(seed: u64) -> Result<(), String> {
     let began = stage.now();
     stage.run_sql(CLIENT, &["SELECT count(*) FROM t a JOIN t b ON a.id = b.n"])?;
     match stage.now() - began {
-        took if took > USUAL_MAX => Err(format!("RL1: a join of local tables takes {took:?}")),
+        took if took > USUAL_MAX => Err(format!("RGN1: a join of local tables takes {took:?}")),
         _ => Ok(()),
     }
 }

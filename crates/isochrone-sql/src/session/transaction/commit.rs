@@ -35,7 +35,7 @@ impl Transaction {
             return Err(Error::internal("no transaction has begun"));
         };
         if txn.fixed && self.is_cut_off() {
-            // Each of its statements is checked in place of the lease (CO3).
+            // Each of its statements is checked in place of the lease (CUT3).
             self.locks.release(&self.ctx.db);
             return Ok((Heard::All, None));
         }

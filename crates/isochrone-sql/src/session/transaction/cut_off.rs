@@ -1,7 +1,7 @@
 //! Statements at a gateway that has lost its lease and serves reads of the past ([`isochrone_gateway::cut_off`]).
 //!
 //! Any statement may be parsed then. A query is planned only if it may read the past, runs only at a timestamp that
-//! its replicas can serve, and is checked again at its end (CO3).
+//! its replicas can serve, and is checked again at its end (CUT3).
 
 use isochrone_base::keyspace::table_range;
 use isochrone_base::{KeyRange, Timestamp};
