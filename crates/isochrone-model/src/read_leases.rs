@@ -11,6 +11,9 @@
 //! only their order: the holder's reliance ends first, then the lease at the leader, then the Raft lease.
 //! After [`Step::Skew`] they end in any order, and only freshness may fail.
 //!
+//! Global leases (GR8 to GR10) are searched apart. They end in any order, and outlive their leader. Their
+//! readers' windows end at the lease's bound, and a read must be fresh up to there.
+//!
 //! Left out: other keys and holders, aborts, cleared ranges, garbage collection, changes of members, and the
 //! leader's memory of recent entries (see [`crate::read_grants`]). A freeze is the same step as a split. A
 //! merge that brings the key is searched apart, with one leader, good clocks and no restart.
@@ -71,6 +74,16 @@ pub enum Mistake {
     SplitKeepsLeases,
     /// A lease is given while a split is in flight (GR7).
     GivenDuringSplit,
+    /// A global lease covers more than the lease limit (GR8).
+    BoundAboveLeaseLimit,
+    /// A global lease serves a reader whose window ends above its bound (GR8).
+    WindowAboveBound,
+    /// A new leader does not wait for the lease limit (GR9).
+    LeaseLimitIgnored,
+    /// A new leader gives a staged piece its timestamp without that wait (GR9).
+    FixDoesNotWait,
+    /// The read limit of a split does not cover the cache (GR10).
+    SplitForgetsCache,
 }
 
 /// What may happen.
@@ -78,6 +91,10 @@ pub enum Mistake {
 pub enum Step {
     /// The leader applies a higher read limit.
     RaiseLimit,
+    /// The leader applies a higher lease limit.
+    RaiseLeaseLimit,
+    /// A new leader's clock reaches the lease limit of its predecessors.
+    PassLeaseLimit,
     /// The leader proposes a commit in one step.
     Commit,
     /// The leader proposes a prepare.
@@ -202,7 +219,11 @@ struct State {
     /// The key is still in a neighbouring shard.
     is_apart: bool,
     role: Role,
+    is_global: bool,
     limit: u8,
+    lease_limit: u8,
+    /// The lease limit that this leader found, until it has passed.
+    inherited: Option<u8>,
     cache: u8,
     record: Option<Record>,
     request: Option<Request>,
@@ -231,6 +252,8 @@ impl State {
     fn change_leader(&mut self, mistake: Option<Mistake>) {
         self.end_lease(0, mistake);
         (self.role, self.cache, self.proposal) = (Role::Serving, self.limit, None);
+        let inherits = self.lease_limit > self.limit && mistake != Some(Mistake::LeaseLimitIgnored);
+        self.inherited = inherits.then_some(self.lease_limit);
     }
 
     /// The row after the write that a step proposes, if it is possible.
@@ -239,6 +262,8 @@ impl State {
         let may_latch = self.record.is_none_or(|record| {
             self.is_apart || (record.is_revoked && mistake == Some(Mistake::WriterDoesNotWait))
         });
+        let is_exempt = step == Step::Fix && mistake == Some(Mistake::FixDoesNotWait);
+        (self.inherited.is_none() || is_exempt || matches!(step, Step::Resolve(_))).then_some(())?;
         let p = self.cache.max(self.row.at(TS_MAX)) + 1;
         let with = |piece| (p <= TS_MAX).then_some(Row { piece, ..self.row });
         match (step, self.row.piece) {
@@ -268,7 +293,10 @@ impl State {
                 && (old.is_of_process == is_of_process || is(Mistake::RestartedHolderRenews))
         });
         (is_serving && may_renew && (self.is_apart || is_unstaged && is_idle && is_level)).then_some(())?;
-        let bound = self.limit + u8::from(is(Mistake::BoundAboveLimit));
+        let bound = match self.is_global {
+            true => self.lease_limit + u8::from(is(Mistake::BoundAboveLeaseLimit)),
+            false => self.limit + u8::from(is(Mistake::BoundAboveLimit)),
+        };
         let is_revoked = self.record.is_some_and(|old| old.is_revoked);
         self.record = Some(Record { bound, is_of_process, is_revoked });
         if is_valid {
@@ -285,8 +313,10 @@ impl State {
         (!self.is_apart && !is_blocked && !is_uncertain).then_some(())?;
         (ts <= lease.bound || is(Mistake::ReadsAboveBound)).then_some(())?;
         let version = self.replica.at(ts);
-        let is_fresh = version == self.row.at(TS_MAX) && !matches!(self.row.piece, Piece::Prepared(_));
-        self.is_broken = version != self.row.at(ts) || !(is_fresh || self.is_skewed);
+        let end = if self.is_global && !is(Mistake::WindowAboveBound) { lease.bound } else { TS_MAX };
+        let is_fresh =
+            version == self.row.at(end) && !matches!(self.row.piece, Piece::Prepared(p) if p <= end);
+        self.is_broken = version != self.row.at(ts) || !(is_fresh || (self.is_skewed && !self.is_global));
         (self.highest, self.read) = (self.highest.max(ts), self.read.max(ts));
         Some(())
     }
@@ -300,9 +330,12 @@ impl State {
     /// `None`: the step is not possible.
     fn after(mut self, step: Step, mistake: Option<Mistake>) -> Option<State> {
         let is = |m| mistake == Some(m);
-        let (is_serving, has_no_lease) = (self.role == Role::Serving, self.record.is_none());
+        let (is_serving, has_no_lease) =
+            (self.role == Role::Serving, self.record.is_none() && self.inherited.is_none());
         match step {
             Step::RaiseLimit if is_serving && self.limit < LIMIT_MAX => self.limit += 1,
+            Step::RaiseLeaseLimit if is_serving && self.lease_limit < LIMIT_MAX => self.lease_limit += 1,
+            Step::PassLeaseLimit => self.cache = self.cache.max(self.inherited.take()?),
             Step::Apply => {
                 let row = self.proposal.take()?;
                 self.is_broken = row.at(self.read) != self.row.at(self.read);
@@ -357,7 +390,7 @@ impl State {
             }
             Step::Release if is_serving && self.proposal.is_none() => {
                 (has_no_lease || is(Mistake::ReleaseKeepsLeases)).then_some(())?;
-                self.role = Role::Released;
+                (self.role, self.lease_limit) = (Role::Released, 0);
                 self.limit = if is(Mistake::ReleaseForgetsCache) { 0 } else { self.cache };
             }
             Step::Resume if self.role == Role::Released => self.role = Role::Serving,
@@ -366,8 +399,14 @@ impl State {
             }
             Step::Split if is_serving && (has_no_lease || is(Mistake::SplitKeepsLeases)) => {
                 self.role = Role::Splitting;
+                if self.lease_limit > 0 && !is(Mistake::SplitForgetsCache) {
+                    self.limit = self.limit.max(self.cache);
+                }
             }
-            Step::ServeRightHalf if self.role == Role::Splitting => self.change_leader(mistake),
+            Step::ServeRightHalf if self.role == Role::Splitting => {
+                self.lease_limit = 0;
+                self.change_leader(mistake);
+            }
             Step::Merge if self.is_apart && self.proposal.is_none() && self.row.piece != Piece::Staged => {
                 (self.is_apart, self.replica) = (false, self.row);
             }
@@ -389,7 +428,9 @@ pub fn search(mistake: Option<Mistake>) -> Result<usize, Vec<Step>> {
         |start, steps: &[Step]| crate::shortest::search(start, steps, after, |state| state.is_broken);
     let with_merge = search(State { is_apart: true, ..State::default() }, &steps)?;
     steps.extend([Skew, Restart, StepDown, Elect, Release, Resume, Transfer, Split, ServeRightHalf]);
-    Ok(with_merge + search(State::default(), &steps)?)
+    let ordinary = with_merge + search(State::default(), &steps)?;
+    steps.extend([RaiseLeaseLimit, PassLeaseLimit]);
+    Ok(ordinary + search(State { is_global: true, is_skewed: true, ..State::default() }, &steps)?)
 }
 
 #[cfg(test)]
@@ -432,6 +473,11 @@ mod tests {
             GivenAfterRelease,
             SplitKeepsLeases,
             GivenDuringSplit,
+            BoundAboveLeaseLimit,
+            WindowAboveBound,
+            LeaseLimitIgnored,
+            FixDoesNotWait,
+            SplitForgetsCache,
         ] {
             let trace = search(Some(mistake)).expect_err(&format!("{mistake:?} is not found"));
             println!("{mistake:?}: {trace:?}");
