@@ -9,6 +9,7 @@ use isochrone_base::memory_usage::MemoryUsage;
 use isochrone_base::{
     Bytes, KeyRange, LogIndex, Members, NodeId, PieceNo, RangeSet, ShardId, Term, Timestamp, TxnId,
 };
+use isochrone_kv::placement::Placement;
 use isochrone_node::Node;
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::api::Record;
@@ -585,9 +586,12 @@ pub(crate) fn level(nodes: &[Arc<Node>]) -> bool {
             }
         }
     }
-    first
-        .values()
-        .all(|s| s.members.is_settled() && s.merge.is_none() && holders[&s.shard] == s.members.voters)
+    let policy = nodes.first().and_then(|node| node.cluster.known_policy());
+    let is_settled = |s: &ShardState| match &policy {
+        Some(policy) if policy.zone(s.ranges.start()).keeps_non_voters() => !s.members.is_joint(),
+        _ => s.members.is_settled(),
+    };
+    first.values().all(|s| is_settled(s) && s.merge.is_none() && holders[&s.shard] == s.members.all())
 }
 
 #[cfg(test)]

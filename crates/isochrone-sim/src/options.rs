@@ -548,6 +548,8 @@ pub struct Options {
     pub faults: BTreeMap<Fault, u64>,
     /// Nodes stand in three regions in turn, with round trips of 80 to 150 ms between them.
     pub regions: bool,
+    /// All tables are global, and have one more replica without a vote where there is a node for it.
+    pub global: bool,
     /// The product's constants.
     pub tuning: Tuning,
 }
@@ -568,6 +570,7 @@ impl Options {
             early: false,
             faults: BTreeMap::new(),
             regions: false,
+            global: false,
             tuning: Tuning::USUAL,
         }
     }
@@ -676,6 +679,11 @@ impl Options {
                 .settings
                 .set(isochrone_placement::Target::Cluster, name, Some(value))
                 .expect("it is a setting");
+        }
+        if self.global {
+            let zone = [("global_reads", "true"), ("num_voters", "3"), ("num_replicas", "4")];
+            let zone = zone.map(|(name, value)| (name.to_string(), Some(value.to_string())));
+            tuning.settings.set_all(isochrone_placement::Target::Cluster, &zone).expect("they are settings");
         }
         if self.rate(Fault::Hibernate) > 0 {
             tuning.hibernate_ticks = 2;

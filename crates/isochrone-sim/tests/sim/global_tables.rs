@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use isochrone_sim::script::regions::global::{self, Fault, Voters};
 use isochrone_sim::script::regions::non_voters;
+use isochrone_sim::{Options, Tuning, Workload};
 
 const READS: [&str; 5] = [
     "SELECT * FROM items WHERE id = 7",
@@ -80,6 +81,33 @@ fn no_read_is_stale_across_a_split_and_a_merge() {
 fn no_read_is_stale_under_random_faults() {
     for seed in 2..4 {
         assert_eq!(global::random_faults(seed), Ok(()), "seed {seed}");
+    }
+}
+
+/// The clients pause, and leases come at once, so that they are given between the writes.
+#[test]
+fn workloads_on_global_tables_pass_their_checks_under_faults() {
+    use isochrone_sim::Fault::{Delay, Drift, Drop, Duplicate, Isolate, Merge, Power, Split, Transfer};
+    let rates = [(Power, 6_000), (Isolate, 8_000), (Transfer, 4_000), (Split, 5_000), (Merge, 5_000)];
+    let faults = rates.into_iter().chain([(Drop, 5), (Duplicate, 5), (Delay, 5), (Drift, 1)]);
+    for seed in crate::soak_seeds(0, 2) {
+        let report = isochrone_sim::run(Options {
+            nodes: 5,
+            regions: true,
+            global: true,
+            seconds: 30,
+            workloads: [Workload::Bank, Workload::Append, Workload::Register].into(),
+            // At the end each node writes them one by one, across regions.
+            accounts: 4,
+            clients: 1,
+            pause_us_max: 3_000_000,
+            faults: faults.clone().collect(),
+            tuning: Tuning { leases_at_once: true, ..Tuning::USUAL },
+            ..Options::quiet(seed)
+        });
+        let report = report.unwrap_or_else(|failure| panic!("{failure}"));
+        println!("{report:?}");
+        assert!(report.committed > 10 && report.faults > 0, "{report:?}");
     }
 }
 
