@@ -89,7 +89,9 @@ impl Database {
             Some(id @ keyspace::FIRST_USER_TABLE..keyspace::LARGE_OBJECTS) => {
                 root.everywhere().any(|catalog| catalog.table_by_key_id(id).is_some())
             }
-            _ => !key.is_empty(),
+            Some(keyspace::FIRST_USER_TABLE..) => true,
+            // Notifications and sequences may still be on their way to their zone (PL12).
+            _ => !key.is_empty() && bank::has("moving-queue-counts-as-placed"),
         };
         let all = Vec::from_iter(keys.iter().map(|key| is_known(key).then(|| policy.zone(key).residency())));
         let places = BTreeSet::from_iter(all.iter().map(|place| place.clone().unwrap_or_default()));

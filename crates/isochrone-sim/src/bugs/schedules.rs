@@ -72,6 +72,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("each-sequence-keeps-a-shard", homes::sequence_follows_its_table),
     ("idle-owner-abroad-is-asked", homes::sequence_comes_home),
     ("busy-owner-stays-abroad", homes::sequence_comes_home),
+    ("moving-queue-counts-as-placed", homes::queue_that_is_still_abroad),
     ("advisory-managers-stay-abroad", homes::managers_follow_the_home),
     ("near-holder-is-looked-up-abroad", homes::neighbours_contend),
     ("lone-manager-is-forgotten", homes::lone_manager_is_lost::<true>),

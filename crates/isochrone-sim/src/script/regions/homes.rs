@@ -339,6 +339,21 @@ pub fn listeners_of_all_regions_agree(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
+/// A transaction writes a pinned key, and notifies in a database whose queue has not reached its home yet.
+pub fn queue_that_is_still_abroad(seed: u64) -> Result<(), String> {
+    let zone = "CONFIGURE ZONE USING num_replicas = 1, constraints = '[+region=1]'";
+    let schema = ["CREATE TABLE t (name text PRIMARY KEY)", &format!("ALTER TABLE t {zone}")];
+    let statements = [
+        "SET CLUSTER SETTING moves_per_node = 0",
+        &format!("ALTER DATABASE isochrone {zone}"),
+        "BEGIN",
+        "INSERT INTO t VALUES ('{marker}')",
+        "NOTIFY news",
+        "COMMIT",
+    ];
+    super::residency::of_statements(seed, &schema, &statements)
+}
+
 /// A database gets a home, and then another, while each region holds a lock.
 pub fn managers_follow_the_home(seed: u64) -> Result<(), String> {
     let mut sessions = Sessions::open(seed, 3)?;
