@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use isochrone_base::ShardId;
+use isochrone_base::{Members, ShardId};
 use isochrone_kv::Error;
 use isochrone_kv::placement::Compared;
 use isochrone_placement::Descriptor;
@@ -23,6 +23,18 @@ const CHECKPOINT_WAIT_MAX: Duration = Duration::from_millis(1_500);
 const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for a replica to apply the checkpoint.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The checksum that a majority of the voters has. `sums` are those of all members, in order. Learners have no
+/// say, because they are filled from the leader and would confirm its damage.
+fn sum_of_most_voters(members: &Members, sums: &[Option<u64>]) -> Option<u64> {
+    let all = members.all().into_iter().zip(sums);
+    let votes =
+        Vec::from_iter(all.filter(|(node, _)| members.voters.contains(node)).filter_map(|(_, sum)| *sum));
+    votes
+        .iter()
+        .copied()
+        .find(|sum| 2 * votes.iter().filter(|vote| *vote == sum).count() > members.voters.len())
+}
 
 impl Cluster {
     pub(in crate::cluster) async fn scrub(&self) {
@@ -66,11 +78,7 @@ impl Cluster {
         let answers =
             self.order_all::<u64>(members.clone(), &Call::Checksum(shard.shard, number), HASH_WAIT_MAX).await;
         let sums: Vec<Option<u64>> = answers.into_iter().map(|(_, sum)| sum.ok()).collect();
-        let majority = sums
-            .iter()
-            .flatten()
-            .copied()
-            .find(|sum| 2 * sums.iter().filter(|s| **s == Some(*sum)).count() > sums.len());
+        let majority = sum_of_most_voters(&shard.members, &sums);
         if sums.iter().flatten().min() != sums.iter().flatten().max() {
             tracing::error!(shard = %shard.shard, ?members, ?sums, "replicas differ");
         }
@@ -105,5 +113,22 @@ impl Cluster {
             }
         }
         Err(Error::Unavailable(format!("the replica of shard {shard} has not reached the checkpoint")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn learners_neither_make_a_majority_nor_prevent_one() {
+        let members =
+            Members { learners: [1, 5].map(NodeId).into(), ..[2, 3, 4].map(NodeId).to_vec().into() };
+        let (good, bad) = (Some(1), Some(2));
+        assert_eq!(sum_of_most_voters(&members, &[bad, bad, good, good, bad]), good);
+        assert_eq!(sum_of_most_voters(&members, &[None, bad, good, good, None]), good);
+        assert_eq!(sum_of_most_voters(&members, &[good, good, None, bad, good]), None);
     }
 }
