@@ -28,6 +28,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} shards of {{ $labels.job }} lack replicas."
+      - alert: IsochroneRowsMisplaced
+        expr: max by (job) (isochrone_cluster_ranges_misplaced) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} pinned ranges of {{ $labels.job }} are stored outside their constraints."
       # These three faults can come and go, so a short recovery does not start their wait again.
       - alert: IsochroneLinkFaulty
         expr: max by (job, link) (max_over_time(isochrone_link_faulty[1m])) > 0

@@ -50,7 +50,11 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture
         // A database brings its owners and privileges with it. A table gets none, not even default ones.
         ctx.state.settled = None;
         for copy in &restored.job.tables {
-            copy.create(ctx, &restored.databases[0].names).await?;
+            let RestoredDatabase { names, zones_of, .. } = &restored.databases[0];
+            let (old, new) = (copy.source(names, &ctx.names())?.oid, copy.create(ctx, names).await?);
+            if let Some(database) = zones_of {
+                ctx.db.copy_table_zones(*database, old, new).await?;
+            }
         }
         let mut warnings = Vec::from_iter(ctx.notices.iter().map(|notice| notice.message.to_string()));
         warnings.extend(restored.job.warnings.iter().flatten().cloned());
@@ -80,6 +84,9 @@ async fn whole_database(
             database::put(ctx, DatabaseDescriptor { oid, name: name.clone() }).map(|()| oid)?
         }
     };
+    if let Some(source) = restored.zones_of {
+        ctx.db.copy_database_zones(source, target).await?;
+    }
     enrol(ctx.db, ctx.locks, target);
     access::restore(ctx, restored, target, roles, warnings).await?;
     if target == FIRST_DATABASE {

@@ -15,6 +15,7 @@ use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_catalog::{CatalogSnapshot, Names, SessionView, store};
 use isochrone_gateway::defaults::cluster;
+use isochrone_gateway::residency::Declared;
 use isochrone_gateway::sequences;
 use isochrone_jobs::state;
 use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
@@ -58,6 +59,10 @@ pub(crate) struct RestoredDatabase {
     pub settings: Option<DatabaseSettings>,
     /// The table id under which its large objects wait, if it has any.
     pub large_objects: Option<u32>,
+    /// The database of this cluster that the backup is from, if what is restored takes its zones.
+    pub zones_of: Option<u32>,
+    /// The zones of its rows until they are in the catalog (ZR3).
+    _declared: Declared,
 }
 
 /// The keys of a backup that are no rows of tables, at the moment that is restored.
@@ -294,13 +299,33 @@ impl Attempt {
             descriptors.push((suffix.to_vec(), row));
             store::add(&mut catalog, descriptor);
         }
+        let large_objects = ids.get(&LargeObjects(oid).table_id()).copied();
+        let is_whole = self.job.tables.is_empty();
+        let target = if is_whole { now.database_oid(&name) } else { Some(self.job.database) };
+        // Backups hold no zones. A database that has some of its own keeps them.
+        let inherits =
+            if is_whole { target.is_none_or(|oid| !self.db.has_zones(oid)) } else { target == Some(oid) };
+        let zones_of = (restored.same_cluster && inherits).then_some(oid);
+        let database = zones_of.or(target).unwrap_or(0);
+        let own_ids = || catalog.tables().map(|table| table.table_id).filter(|id| *id != 0);
+        let (mut declared, mut others) = (Declared::default(), Vec::from_iter(large_objects));
+        if is_whole || zones_of.is_some() {
+            let mut placed = catalog.clone();
+            placed.database = database;
+            declared = self.db.declare(&placed, own_ids());
+        } else {
+            others.extend(own_ids());
+        }
+        others.into_iter().for_each(|id| declared.extend(self.db.declare_in_database(database, id)));
         restored.databases.push(RestoredDatabase {
             name,
             descriptors,
             names: Names { snapshot: Arc::new(catalog), ..now.clone() },
             grants,
             settings: settings::read(&system.0, &restored.roles, oid),
-            large_objects: ids.get(&LargeObjects(oid).table_id()).copied(),
+            large_objects,
+            zones_of,
+            _declared: declared,
         });
         Ok(())
     }

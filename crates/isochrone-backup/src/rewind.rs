@@ -137,6 +137,8 @@ async fn copy(
         moved.put_sequence(earlier.with_new_counter(ctx, &sequence).await?);
     }
     let oid = copy.create_as(ctx, &Names { snapshot: moved.into(), ..earlier.names.clone() }, &table).await?;
+    ctx.db.copy_table_zones(ctx.database.oid, old.oid, oid).await?;
+    ctx.state.declare(ctx.db);
     let omitted = [
         ("foreign key", Vec::from_iter(old.foreign_keys.iter().map(|key| &key.name))),
         ("trigger", Vec::from_iter(old.triggers.list.iter().map(|trigger| &trigger.name))),

@@ -244,6 +244,7 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
     if source.topics().next().is_some() {
         return Err(Error::unsupported("a template that has topics"));
     }
+    ctx.db.copy_database_zones(source.database, target).await?;
     let [from, to] = [source.database, target].map(LargeObjects);
     if from.exist(ctx.txn).await? {
         ctx.reserve(to.table_id());
@@ -259,6 +260,7 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
             Descriptor::Comment(comment) if comment.oid == source.database => continue,
             Descriptor::Table(table) => {
                 let old = std::mem::replace(&mut table.table_id, ctx.fresh_table_id().await?);
+                ctx.state.declared.extend(ctx.db.declare_table(&source, table));
                 copy_rows(ctx, old, table.table_id).await?;
                 table.indexes.retain(|index| index.state == IndexState::Public);
                 ctx.state.changed.insert(table.table_id);

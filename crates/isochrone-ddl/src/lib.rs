@@ -70,6 +70,7 @@ use isochrone_gateway::database::Database;
 use isochrone_gateway::dropped::Retirement;
 use isochrone_gateway::gateways::Hold;
 use isochrone_gateway::locks::{Mode, Relation, TxnLocks};
+use isochrone_gateway::residency::Declared;
 use isochrone_gateway::temporary::TemporarySchema;
 use isochrone_kv::{BoxFuture, Isolation, KvStore, KvTxn};
 use isochrone_syntax::Span;
@@ -164,6 +165,8 @@ pub struct DdlState {
     pub on_rollback: Vec<Action>,
     /// The table ids that it may write in bulk (SW3).
     pub reservations: Vec<Reservation>,
+    /// The zones of its new storage (ZR3).
+    pub declared: Declared,
     /// The table ids that leave the catalog, once COMMIT has begun.
     pub retirement: Option<Box<Retirement>>,
 }
@@ -332,6 +335,8 @@ impl DdlContext<'_> {
         hierarchy::rules::forget_dropped(&mut table);
         table.version += 1;
         self.state.changed.insert(table.table_id);
+        // Its buffered writes are committed even if the id has left the catalog again by then.
+        self.state.declared.extend(self.db.declare_table(&self.catalog(), &table));
         self.put_table_row(table, Timestamp::MIN)
     }
 

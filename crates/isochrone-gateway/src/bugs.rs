@@ -35,6 +35,12 @@ isochrone_base::bugs! {
     "catalog-outlives-recovery" [CAT2] "a gateway keeps a schema change that recovery has taken back";
     "new-labels-not-told" [SIM71] "a gateway meets an enum label before it has heard of it";
     "zones-not-told" [SIM71] "other gateways learn of a new zone only seconds after its statement has returned";
+    "writes-do-not-wait-for-their-place" [SIM94]
+        "a new pinned table is written wherever its keys happen to lie";
+    "new-storage-is-not-declared" [SIM94] "a rewrite writes pinned rows before the catalog has their keys";
+    "dropped-storage-loses-its-zone" [SIM94]
+        "the pinned partitions of a truncated table are moved like any keys";
+    "copy-forgets-its-zones" [SIM94] "the copy of a pinned database is not pinned";
     "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";
     "slot-begins-during-a-leap" [SIM45] "a slot's journals begin only after a leap of the clock";

@@ -158,7 +158,7 @@ pub fn sweep(db: &Database) -> BoxFuture<'_, Result<Option<Timestamp>, Error>> {
     })
 }
 
-async fn first_key(store: &dyn KvStore, range: KeyRange) -> Result<Option<Bytes>, Error> {
+pub(crate) async fn first_key(store: &dyn KvStore, range: KeyRange) -> Result<Option<Bytes>, Error> {
     let mut txn = store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
     let (mut rest, one) = (Some(range), ScanOptions { reverse: false, rows_max: 1 });
     while let Some(range) = rest {

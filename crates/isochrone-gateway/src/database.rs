@@ -263,6 +263,7 @@ impl Database {
                 tasks.spawn(task::boxed(crate::journal::sweeper(&db)));
                 tasks.spawn(task::boxed(crate::dropped::sweeper(&db)));
                 tasks.spawn(task::boxed(crate::cleanup::sweeper(&db)));
+                tasks.spawn(task::boxed(crate::residency::detached::sweeper(&db)));
                 tasks.spawn(task::boxed(db.catalog_refresher()));
                 crate::topics::background_tasks(&db).into_iter().for_each(|task| drop(tasks.spawn(task)));
                 tasks.spawn(task::boxed(keep_sweeping(this, db.timer().clone())));

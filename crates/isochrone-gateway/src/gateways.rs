@@ -9,7 +9,7 @@
 //!       version key locked (CAT1); prolongs (GW8)
 //!       COMMIT with max_ts <= until
 //!       own catalog
-//!       Publish{id, version} ───────────────▶ invalidates its catalog, lets go, reads it
+//!       Publish{id} ───────────────▶ invalidates its catalog, lets go, reads it
 //!         ◀────────────────────────── Done
 //!       the statement returns
 //!
@@ -56,9 +56,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank, keyspace, task, version};
+use isochrone_base::{Bytes, NodeId, Timestamp, TxnId, bank, task};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_kv::{self as kv, BoxFuture, Gateway, KvStore};
+use isochrone_placement::{Policy, Settings};
 use tracing::{debug, warn};
 
 use self::freezes::Wanted;
@@ -201,22 +202,19 @@ impl Gateway for DatabaseGateway {
         self.0.upgrade().map_or_else(|| vec![true; keys.len()], |db| db.confined_keys(keys))
     }
 
-    fn spans(
-        &self,
-        of: Vec<isochrone_placement::Target>,
-    ) -> BoxFuture<'static, Result<isochrone_placement::Spans, String>> {
+    fn policy(&self, settings: Settings, is_exact: bool) -> BoxFuture<'static, Result<Policy, String>> {
         let db = self.0.upgrade();
         Box::pin(async move {
             let db = db.ok_or("the node is going down")?;
-            db.settle().await.map_err(|e| e.to_string())?;
-            let dropped = crate::dropped::Dropped::all(&**db.store()).await.map_err(|e| e.to_string())?;
-            let mut spans = crate::placement::spans(&db.catalog().current(), &dropped, of);
-            if !db.store().has_version(version::REGIONS) {
-                let first = keyspace::first_user_key();
-                spans.values_mut().for_each(|spans| spans.retain(|span| span.start >= first));
-            }
-            Ok(spans)
+            db.read_policy(settings, is_exact).await.map_err(|e| e.to_string())
         })
+    }
+
+    fn place(
+        &self,
+        keys: &mut dyn Iterator<Item = &[u8]>,
+    ) -> Option<BoxFuture<'static, Result<(), kv::Error>>> {
+        crate::residency::place(self.0.upgrade()?, keys)
     }
 
     fn told(&self, from: NodeId, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {

@@ -5,6 +5,7 @@
 //! * [`locks`] keeps transactions and DDL apart on one node, and [`gateways`] does so between nodes.
 //! * [`sessions`] lists and signals the sessions of all nodes, and [`waits`] finds their deadlocks.
 //! * [`sequences`], [`advisory`] and [`notify`] serve the SQL features of those names.
+//! * [`residency`] keeps writes of pinned keys within their constraints.
 //! * [`dropped`], [`cleanup`], [`temporary`] and [`journal`] each have a task that frees space.
 //!
 //! This crate knows no plans and no protocol of clients, and runs no statement.
@@ -34,6 +35,7 @@ pub mod new_labels;
 pub mod notify;
 pub mod past;
 mod placement;
+pub mod residency;
 mod schema;
 pub mod secret;
 pub mod sequences;

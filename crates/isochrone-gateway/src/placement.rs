@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{KeyRange, bank, keyspace};
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_placement::{Spans, TableRef, Target};
+use isochrone_catalog::large_objects::LargeObjects;
+use isochrone_placement::{Settings, Spans, TableRef, Target};
 use isochrone_types::key::decode_key;
 
 use crate::dropped::Dropped;
@@ -122,4 +123,22 @@ impl<'a> MovableKeys<'a> {
         let own = [notify::queue_prefix(oid), advisory::managers_key(oid)].map(|key| KeyRange::prefix(&key));
         catalog.sequences().flat_map(|sequence| self.of_sequence(sequence.counter)).chain(own).collect()
     }
+}
+
+/// The settings that hold under a catalog, and the [`spans`] of all their zones. Under strict constraints,
+/// what lies behind the tables no longer counts as the last table's, because its keys would follow each new
+/// table to its region. A database then gets its own large objects.
+pub(crate) fn zones(root: &CatalogSnapshot, dropped: &[Dropped], settings: Settings) -> (Settings, Spans) {
+    let mut all = spans(root, dropped, settings.zones());
+    if !settings.has_strict() {
+        return (settings, all);
+    }
+    let end = keyspace::table_prefix(keyspace::LARGE_OBJECTS);
+    for (target, spans) in &mut all {
+        if let Target::Database(oid) = target {
+            spans.iter_mut().filter(|span| span.contains(&end)).for_each(|span| span.end.clone_from(&end));
+            spans.push(keyspace::table_range(LargeObjects(*oid).table_id()));
+        }
+    }
+    (settings, all)
 }

@@ -9,6 +9,7 @@ use crate::cut_off::Notes;
 use crate::ids::Blocks;
 use crate::new_labels::{NewLabels, Place};
 use crate::past;
+use crate::residency::Places;
 use crate::zones::Policies;
 
 pub(crate) struct Schema {
@@ -24,6 +25,7 @@ pub(crate) struct Schema {
     pub ids: Blocks,
     pub notes: Notes,
     pub policies: Policies,
+    pub places: Places,
 }
 
 impl Schema {
@@ -44,6 +46,7 @@ impl Schema {
             ids,
             notes: Notes::default(),
             policies,
+            places: Places::default(),
         }
     }
 

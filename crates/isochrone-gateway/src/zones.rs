@@ -12,15 +12,17 @@ use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock, Mutex};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{bank, version};
+use isochrone_base::{bank, keyspace, version};
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_placement::{Policy, Settings, Target, ZONE_SETTINGS};
+use isochrone_placement::{Coverage, Policy, Settings, TableRef, Target, ZONE_SETTINGS};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
 use crate::database::Database;
+use crate::dropped::Dropped;
 use crate::gateways::announce_zones;
-use crate::placement::spans;
+use crate::placement::zones;
+use crate::residency::detached;
 
 /// Policies that a gateway keeps. Beyond that, the one that was made first is dropped.
 const POLICIES_MAX: usize = 16;
@@ -54,12 +56,11 @@ impl Database {
         {
             return policy.clone();
         }
-        let zones = settings.zones();
-        let spans = match is_committed || zones.is_empty() {
-            true => spans(&root, &[], zones),
-            false => spans(&root.with(catalog.clone()), &[], zones),
+        let (all, spans) = match is_committed || settings.zones().is_empty() {
+            true => zones(&root, &[], Settings::clone(&settings)),
+            false => zones(&root.with(catalog.clone()), &[], Settings::clone(&settings)),
         };
-        let policy = Arc::new(Policy::new(Settings::clone(&settings), &spans));
+        let policy = Arc::new(Policy::new(all, &spans));
         let mut policies = lock(&self.schema.policies.0);
         policies.truncate(POLICIES_MAX - 1);
         policies.push_front((Source { settings, stamps }, policy.clone()));
@@ -88,9 +89,101 @@ impl Database {
         Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("Run the statement again."))
     }
 
+    /// Gives a copy of a database the zones of the original, if one of those is strict.
+    pub async fn copy_database_zones(self: &Arc<Database>, from: u32, to: u32) -> Result<(), Error> {
+        let copy = |of: TableRef| (of.database == from).then_some(TableRef { database: to, ..of });
+        let own = |target| (target == Target::Database(from)).then_some(Target::Database(to));
+        self.copy_zones(|target| own(target).or_else(|| in_other_table(target, copy))).await
+    }
+
+    /// The same for a copy of a table in its database, with its indexes and their partitions.
+    pub async fn copy_table_zones(
+        self: &Arc<Database>,
+        database: u32,
+        from: u32,
+        to: u32,
+    ) -> Result<(), Error> {
+        let copy =
+            |of: TableRef| (of == TableRef { database, oid: from }).then_some(TableRef { database, oid: to });
+        self.copy_zones(|target| in_other_table(target, copy)).await
+    }
+
+    async fn copy_zones(
+        self: &Arc<Database>,
+        copy_of: impl Fn(Target) -> Option<Target>,
+    ) -> Result<(), Error> {
+        let Some(settings) = self.strict_settings().filter(|_| !bank::has("copy-forgets-its-zones")) else {
+            return Ok(());
+        };
+        let copies = settings.zones().into_iter().filter_map(|target| Some((target, copy_of(target)?)));
+        let copies = Vec::from_iter(copies.filter(|(target, copy)| target != copy));
+        if !copies.iter().any(|(target, _)| settings.is_strict(*target)) {
+            return Ok(());
+        }
+        for (target, copy) in copies {
+            let values = ZONE_SETTINGS
+                .map(|(name, _)| (name.to_owned(), settings.get(target, name).map(str::to_owned)));
+            self.configure_zone(copy, &values).await?;
+        }
+        Ok(())
+    }
+
+    /// Has the database, or anything in it, a zone?
+    pub fn has_zones(&self, database: u32) -> bool {
+        let is_inside =
+            |target| in_other_table(target, |of| Some(of).filter(|_| of.database == database)).is_some();
+        let zones = self.policy().settings.zones();
+        zones.into_iter().any(|target| target == Target::Database(database) || is_inside(target))
+    }
+
+    /// The zones of all keys under a catalog, if there are strict constraints.
+    pub(crate) fn coverage(&self, catalog: &CatalogSnapshot) -> Option<Coverage> {
+        let (settings, spans) = zones(catalog, &[], Settings::clone(&*self.strict_settings()?));
+        Some(Coverage::new(settings, &spans))
+    }
+
+    /// Has any zone strict constraints?
+    pub fn has_strict_zones(&self) -> bool {
+        self.strict_settings().is_some()
+    }
+
+    /// The current settings, if they have strict constraints.
+    pub(crate) fn strict_settings(&self) -> Option<Arc<Settings>> {
+        self.store().placement()?.known_settings().filter(|settings| settings.has_strict())
+    }
+
+    /// See [`isochrone_kv::Gateway::policy`]. It also knows the storage that the catalog lacks.
+    pub(crate) async fn read_policy(&self, settings: Settings, is_exact: bool) -> Result<Policy, Error> {
+        self.settle().await?;
+        let (store, is_strict) = (&**self.store(), settings.has_strict());
+        let records = async { if is_strict { detached::read(self, is_exact).await } else { Ok(Vec::new()) } };
+        let (dropped, records) = tokio::try_join!(biased; Dropped::all(store), records)?;
+        let (root, mut records) = (self.catalog().current(), records);
+        // A table that the catalog has just lost must be among the records.
+        if is_strict && is_exact {
+            records.extend(detached::read(self, false).await?);
+        }
+        let (settings, mut spans) = zones(&root, &dropped, settings);
+        if !store.has_version(version::REGIONS) {
+            let first = keyspace::first_user_key();
+            spans.values_mut().for_each(|spans| spans.retain(|span| span.start >= first));
+        }
+        Ok(detached::add_to(Policy::new(settings, &spans), &root, records))
+    }
+
     /// Brings [`Database::policy`] up to date.
     pub(crate) async fn read_zones(&self) -> Result<(), Error> {
         let Some(placement) = self.store().placement() else { return Ok(()) };
         placement.settings().await.map(drop).map_err(kv_error)
+    }
+}
+
+/// The same table, index or partition in the table that `other` gives.
+fn in_other_table(target: Target, other: impl Fn(TableRef) -> Option<TableRef>) -> Option<Target> {
+    match target {
+        Target::Table(of) => other(of).map(Target::Table),
+        Target::Index(of, id) => other(of).map(|of| Target::Index(of, id)),
+        Target::Partition(of, oid) => other(of).map(|of| Target::Partition(of, oid)),
+        Target::Cluster | Target::Database(_) | Target::Node(_) => None,
     }
 }

@@ -49,6 +49,8 @@ pub enum Space {
     Subscription = b'u',
     /// Online rewrites of tables.
     Rewrite = b'w',
+    /// The zones of pinned storage that the catalog does not account for.
+    Detached = b'z',
 }
 
 impl Space {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use isochrone_base::{KeyRange, NodeId, ShardId, Timestamp};
-use isochrone_placement::{Policy, Settings, Status, Survey, Target};
+use isochrone_placement::{Policy, Residency, Settings, Status, Survey, Target};
 
 use crate::{BoxFuture, Error};
 
@@ -18,6 +18,16 @@ pub struct Compared {
     pub checksum: Option<u64>,
     /// Whether a majority of the voters has the same; `None`: no answer, or no majority.
     pub agrees: Option<bool>,
+}
+
+/// Keys that may be written under strict constraints.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Placed {
+    /// The keys.
+    pub range: KeyRange,
+    /// They are not in their place yet. They had rows when they were pinned, and stay writable while they
+    /// move.
+    pub is_moving: bool,
 }
 
 /// Inspects and configures where replicas are placed. Changes need cluster version 2.
@@ -47,6 +57,14 @@ pub trait Placement: Send + Sync {
         target: Target,
         values: &'a [(String, Option<String>)],
     ) -> BoxFuture<'a, Result<(), Error>>;
+    /// Returns when a key may be written. `span` has the keys around it that are pinned likewise. Empty keys
+    /// outside their constraints are split off and moved first, which fails if it takes too long.
+    fn place<'a>(
+        &'a self,
+        key: &'a [u8],
+        span: KeyRange,
+        residency: Residency,
+    ) -> BoxFuture<'a, Result<Placed, Error>>;
     /// Asks all nodes.
     fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>>;
     /// The same with the shards that have no leader. It answers within seconds, whatever is down.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Value};
-use isochrone_placement::{Spans, Target};
+use isochrone_placement::{Policy, Settings};
 
 use crate::changes::{Window, WindowRequest};
 use crate::{
@@ -52,10 +52,11 @@ pub trait Gateway: Send + Sync {
     fn confined_keys(&self, _keys: &[&[u8]]) -> Vec<bool> {
         Vec::new()
     }
-    /// The keys that each of these has now; none for what does not exist.
-    fn spans(&self, _of: Vec<Target>) -> BoxFuture<'static, Result<Spans, String>> {
-        Box::pin(std::future::ready(Ok(Spans::new())))
-    }
+    /// The policy of these settings under the catalog. `is_exact`: it accounts for all that was committed
+    /// before the call, although this gateway may not have been told yet.
+    fn policy(&self, settings: Settings, is_exact: bool) -> BoxFuture<'static, Result<Policy, String>>;
+    /// What a write of these keys must wait for, if anything: that the pinned ones are in their place (ZR1).
+    fn place(&self, keys: &mut dyn Iterator<Item = &[u8]>) -> Option<BoxFuture<'static, Result<(), Error>>>;
 }
 
 /// The services of the layers below, as one node sees them.
@@ -132,6 +133,8 @@ pub trait KvStore: Send + Sync {
     fn temp_space(&self) -> Option<&Arc<TempSpace>>;
     /// Where shards are, and where they shall be. `None`: this store has no nodes.
     fn placement(&self) -> Option<&dyn crate::placement::Placement>;
+    /// See [`Gateway::place`]. Transactions and bulk writes do this by themselves; writers of sequences must.
+    fn place(&self, key: &[u8]) -> Option<BoxFuture<'static, Result<(), Error>>>;
     /// The sequences of unversioned rows. `None`: this store has no log.
     fn sequences(&self) -> Option<&dyn crate::sequence::Sequences>;
     /// Makes another replica the leader of a shard; returns when it is.

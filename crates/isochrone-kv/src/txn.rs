@@ -242,6 +242,9 @@ pub trait KvTxn: Send {
     /// Forgets all reads, writes and savepoints, and takes a new snapshot at this level. Row locks stay. Only
     /// for transactions at [`Snapshot::Now`] that have not staged, and of which no client has seen anything.
     fn restart(&mut self, isolation: Isolation);
+    /// Waits until the pinned keys among its writes so far are in their place, which can take seconds. A
+    /// commit does that too, but perhaps under locks that others need.
+    fn place_writes(&mut self) -> BoxFuture<'_, Result<(), Error>>;
     /// Writes a large transaction's rows ahead of its commit, which takes as long as it takes; the commit
     /// after it is short. Nothing but [`KvTxn::commit`] and a rollback may follow. A future that is
     /// dropped leaves a transaction that can only be rolled back. Without effect on a small one.

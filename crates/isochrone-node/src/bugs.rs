@@ -2,6 +2,7 @@
 
 isochrone_base::bugs! {
     "single-node-gets-lanes" [PL7] "a single node spreads a table without a primary key";
+    "leader-adds-any-member" [ZR2 SIM94] "a late order moves a pinned shard to another region";
     "compressed-load-is-not-paced" [TH10] "a load that compresses well counts as a small write";
     "log-truncated-unflushed" [SIM4 SIM8] "the log forgets what no flush holds";
     "cut-log-not-doubted" [SIM2 SIM7 SIM12 SIM13]

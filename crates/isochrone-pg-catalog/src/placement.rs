@@ -2,6 +2,7 @@
 
 use isochrone_base::{NodeId, keyspace};
 use isochrone_gateway::dropped::Dropped;
+use isochrone_gateway::residency::Whereabouts;
 use isochrone_placement::{Descriptor, Intent, Shard, Survey, explain};
 use isochrone_types::Datum::{Bool, Float8, Int4, Null};
 use isochrone_types::store_error::kv_error;
@@ -74,6 +75,30 @@ pub(crate) async fn placement(s: &Source<'_>) -> Rows {
     }
     rows.sort_by_key(|(start, _)| *start);
     Ok(rows.into_iter().map(|(_, row)| row).collect())
+}
+
+/// A range with several tables has a row for each. One without any holds storage that is dropped or not yet
+/// committed, journals or large objects.
+pub(crate) async fn misplaced(s: &Source<'_>) -> Rows {
+    let (Some(survey), mut rows) = (survey(s).await?, Vec::new()) else { return Ok(Vec::new()) };
+    let (root, databases) = (s.db.catalog().current(), s.names.databases());
+    for found in survey.misplaced() {
+        let objects = Whereabouts::of(&root, &found.range);
+        let unnamed = objects.is_empty().then_some(None);
+        for object in objects.into_iter().map(Some).chain(unnamed) {
+            let Whereabouts { database, table, index, partition } = object.clone().unwrap_or_default();
+            let name = databases.iter().find(|(_, oid)| *oid == database).map(|(name, _)| &**name);
+            let start = keys::show(&found.range.start, &root.of(database), s.context.eval.settings);
+            let texts = [name, object.is_some().then_some(&*table), index.as_deref(), partition.as_deref()];
+            let mut row = vec![count(found.shard.0)];
+            row.extend(texts.map(Datum::from));
+            let rest =
+                [start, found.residency.to_string(), list(&found.nodes), found.obstacle.words().into()];
+            row.extend(rest.map(Datum::from));
+            rows.push(row);
+        }
+    }
+    Ok(rows)
 }
 
 pub(crate) async fn hot_shards(s: &Source<'_>) -> Rows {

@@ -268,6 +268,12 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
         "kind text, name text, owner name, privileges _text",
         later!(crate::topics::privileges),
     ),
+    (
+        "misplaced",
+        "shard int8, database text, table text, index text, partition text, start_key text, \
+         constraints text, nodes text, reason text",
+        later!(crate::placement::misplaced),
+    ),
 ];
 
 /// The query of a view, or of a part of views.

@@ -117,6 +117,21 @@ pub fn plan(survey: &Survey) -> Plan {
     allocator.plan
 }
 
+/// The voters for empty keys of a zone that must have their place at once: as many as it asks for, of the
+/// available nodes that it admits. Those of `now` are preferred.
+pub fn first_voters(survey: &Survey, zone: &Zone, now: &[NodeId]) -> Vec<NodeId> {
+    let (allocator, mut voters) = (Allocator::new(survey), Vec::new());
+    for _ in 0..zone.replicas {
+        let admitted = allocator.available().filter(|n| zone.admits(&survey.nodes[n].locality));
+        let cost = |new: &NodeId| {
+            let defects = allocator.defects(zone, &changed(&voters, None, Some(*new)));
+            (defects, survey.nodes[new].is_slow, !now.contains(new), allocator.count(*new))
+        };
+        voters = changed(&voters, None, admitted.filter(|n| !voters.contains(n)).min_by_key(cost));
+    }
+    voters
+}
+
 /// For each shard of the survey: why it is where it is, or where it goes.
 pub fn explain(survey: &Survey) -> Vec<String> {
     let allocator = Allocator::new(survey);
@@ -207,7 +222,11 @@ impl<'a> Allocator<'a> {
     fn plan_members(&mut self, at: usize, to: Members, reason: Reason) -> bool {
         let (shard, Survey { policy, targets, nodes, now, .. }) = (&self.survey.shards[at].at, self.survey);
         let fits = targets.len() + self.plan.moves.len() < policy.moves_per_node * nodes.len()
-            && to.all().iter().all(|n| shard.members.contains(*n) || self.has_room(*n));
+            && to.all().iter().all(|n| shard.members.contains(*n) || self.has_room(*n))
+            && to
+                .all()
+                .iter()
+                .all(|n| shard.members.contains(*n) || self.survey.admits(&self.survey.shards[at], *n));
         if fits {
             self.count_move(at, &to);
             let Members { voters, learners: non_voters, .. } = to;
@@ -230,7 +249,8 @@ impl<'a> Allocator<'a> {
             .iter()
             .filter(|n| n.health == Health::Dead || (n.health == Health::Suspect && n.intent.is_some()));
         let leaving = nodes.iter().filter(|n| n.intent.is_some() || n.health == Health::Full);
-        let missing = zone.missing_among_voters(nodes.iter().map(|n| &n.locality));
+        let abroad = nodes.iter().filter(|n| !zone.admits(&n.locality)).count();
+        let missing = zone.missing_among_voters(nodes.iter().map(|n| &n.locality)) + abroad;
         let pairs = nodes
             .iter()
             .enumerate()
@@ -252,7 +272,9 @@ impl<'a> Allocator<'a> {
     /// The best voters that are one change away, if they are better.
     fn repair_of(&self, shard: &Shard) -> Option<(Vec<NodeId>, Reason)> {
         let (now, zone, nodes) = (&shard.at.members.voters, self.zone(shard), &self.survey.nodes);
-        let others = |voters: &[NodeId]| self.available().filter(|n| !voters.contains(n)).collect::<Vec<_>>();
+        let others = |voters: &[NodeId]| {
+            Vec::from_iter(self.available().filter(|n| !voters.contains(n) && self.survey.admits(shard, *n)))
+        };
         let defects = self.defects(zone, now);
         let mut voters = now.clone();
         if now.len() > zone.replicas {
@@ -294,6 +316,7 @@ impl<'a> Allocator<'a> {
                 && n.health == Health::Live
                 && matches!(n.intent, Some(Intent::ReplacedBy(_)))
                 && !now.contains(id)
+                && self.survey.admits(shard, **id)
         });
         let candidates = others(now).into_iter().chain(spare.map(|(id, _)| *id));
         let swaps = candidates.flat_map(|new| now.iter().map(move |out| (*out, new))).map(|(out, new)| {
@@ -307,7 +330,9 @@ impl<'a> Allocator<'a> {
                 voters,
             )
         });
-        let (better, .., voters) = swaps.min().filter(|best| best.0 < defects)?;
+        let Some((better, .., voters)) = swaps.min().filter(|best| best.0 < defects) else {
+            return self.survey.voters_at_home(shard).map(|voters| (voters, Reason::Constraints));
+        };
         Some((voters, DEFECTS[better.iter().zip(defects).position(|(a, b)| *a != b)?]))
     }
 
@@ -442,8 +467,8 @@ impl<'a> Allocator<'a> {
         let (now, zone) = (&shard.at.members.voters, self.zone(shard));
         // A second node would only be a second one that must not fail.
         let waits_for_third = now.len() == 1 && zone.replicas > 1;
-        if shard.at.members.contains(to) || waits_for_third || !self.is_free(at) || self.is_impaired(to, now)
-        {
+        let is_unfit = self.is_impaired(to, now) || !self.survey.admits(shard, to);
+        if shard.at.members.contains(to) || waits_for_third || !self.is_free(at) || is_unfit {
             return None;
         }
         let admits = |n: NodeId| {

@@ -8,6 +8,8 @@ isochrone_base::bugs! {
     "repair-copies-a-whole-group" [PL8] "a large grouped shard is repaired in one snapshot";
     "repair-parts-tenants" [PL8] "a shard is halved for a repair without a look at the samples";
     "repair-waits-for-its-split" [PL9] "a shard whose split is refused is never repaired";
+    "moves-ignore-strict-constraints" [SIM94] "a pinned shard is repaired with a node of another region";
+    "replicas-stay-abroad" [SIM94] "a pinned shard keeps replicas elsewhere if its region has too few nodes";
     "entangled-shards-stay-apart" [PL6] "shards whose commits combine any rows do not become one";
     "tenants-stay-divided" [PL6] "the rows of a tenant are not brought into one shard";
     "pairs-stay-apart" [PL6] "two shards that mostly commit together merge only if all their partners can";

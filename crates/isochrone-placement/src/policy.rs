@@ -10,6 +10,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Key, KeyRange, NodeId, RangeSet, keyspace};
 
+use crate::Detached;
 use crate::homes::Homes;
 use crate::locality::{Conditions, Constraints, Locality, Residency};
 
@@ -49,8 +50,11 @@ const SETTINGS_MAX: usize = 10_000;
 const VALUE_BYTES_MAX: usize = 1_024;
 /// The most that `num_replicas` may be, with the replicas that do not vote.
 const REPLICAS_MAX: u64 = 32;
-/// The one setting of a node.
+/// The settings of a node.
 const INTENT: &str = "intent";
+const LOCALITY: &str = "locality";
+/// Marks the constraints of its target as strict. Settings are applied in the order of their names.
+const STRICT: &str = "constraints_are_strict";
 /// In encoded settings, the database of a table for which none is given: the cluster's first.
 const DEFAULT_DATABASE: u32 = 5;
 
@@ -78,6 +82,42 @@ pub enum Target {
     Partition(TableRef, u32),
     /// A node.
     Node(NodeId),
+}
+
+impl Target {
+    fn encode(self, out: &mut Vec<u8>) {
+        if let Target::Table(table) | Target::Index(table, _) | Target::Partition(table, _) = self
+            && table.database != DEFAULT_DATABASE
+        {
+            [6, table.database, 0].into_iter().for_each(|n| put_u64(out, u64::from(n)));
+        }
+        let numbers = match self {
+            Target::Cluster => [0, 0, 0],
+            Target::Database(oid) => [1, oid, 0],
+            Target::Table(table) => [2, table.oid, 0],
+            Target::Index(table, id) => [3, table.oid, id],
+            Target::Node(node) => [4, node.0, 0],
+            Target::Partition(table, partition) => [5, table.oid, partition],
+        };
+        numbers.into_iter().for_each(|n| put_u64(out, u64::from(n)));
+    }
+
+    fn decode(r: &mut Reader) -> Result<Target, DecodeError> {
+        let (database, numbers) = match [r.u32()?, r.u32()?, r.u32()?] {
+            [6, database, _] => (database, [r.u32()?, r.u32()?, r.u32()?]),
+            numbers => (DEFAULT_DATABASE, numbers),
+        };
+        let table = |oid| TableRef { database, oid };
+        Ok(match numbers {
+            [0, ..] => Target::Cluster,
+            [1, oid, _] => Target::Database(oid),
+            [2, oid, _] => Target::Table(table(oid)),
+            [3, oid, id] => Target::Index(table(oid), id),
+            [4, node, _] => Target::Node(NodeId(node)),
+            [5, oid, partition] => Target::Partition(table(oid), partition),
+            _ => return Err(DecodeError::Invalid("target of a setting")),
+        })
+    }
 }
 
 /// The keys of databases, tables, indexes and partitions.
@@ -196,6 +236,45 @@ impl Settings {
         Settings(defaults.0.clone().into_iter().chain(self.0).collect())
     }
 
+    /// Makes the constraints that a target has now strict. Those set before cluster version 4 are
+    /// preferences.
+    pub fn make_strict(&mut self, target: Target) {
+        let constraints = self.get(target, "constraints").and_then(|text| text.parse::<Constraints>().ok());
+        let key = (target, STRICT.to_string());
+        match constraints.is_some_and(|constraints| constraints.residency(1).is_pinned()) {
+            true => self.0.insert(key, "true".into()),
+            false => self.0.remove(&key),
+        };
+    }
+
+    /// The names and values of these zones, in their order. Those of the cluster are left out.
+    pub fn values_of(&self, targets: impl IntoIterator<Item = Target>) -> Vec<(String, String)> {
+        let own =
+            |target| self.0.range((target, String::new())..).take_while(move |((of, _), _)| *of == target);
+        let all = targets.into_iter().filter(|target| *target != Target::Cluster).flat_map(own);
+        all.map(|((_, name), value)| (name.clone(), value.clone())).collect()
+    }
+
+    /// Has this very target strict constraints?
+    pub fn is_strict(&self, target: Target) -> bool {
+        self.get(target, STRICT).is_some()
+    }
+
+    /// Has any target strict constraints?
+    pub fn has_strict(&self) -> bool {
+        self.iter().any(|(_, name, _)| name == STRICT)
+    }
+
+    /// Where a node stood when it was last surveyed. It is recorded only while there are strict constraints.
+    pub fn locality(&self, node: NodeId) -> Option<Locality> {
+        self.get(Target::Node(node), LOCALITY)?.parse().ok()
+    }
+
+    /// Records that.
+    pub fn set_locality(&mut self, node: NodeId, locality: &Locality) {
+        self.0.insert((Target::Node(node), LOCALITY.to_string()), locality.to_string());
+    }
+
     /// What is wanted of a node.
     pub fn intent(&self, node: NodeId) -> Option<Intent> {
         match self.get(Target::Node(node), INTENT)? {
@@ -226,20 +305,7 @@ impl Settings {
     pub fn encode(&self, out: &mut Vec<u8>) {
         put_u64(out, self.0.len() as u64);
         for (target, name, value) in self.iter() {
-            if let Target::Table(table) | Target::Index(table, _) | Target::Partition(table, _) = target
-                && table.database != DEFAULT_DATABASE
-            {
-                [6, table.database, 0].into_iter().for_each(|n| put_u64(out, u64::from(n)));
-            }
-            let numbers = match target {
-                Target::Cluster => [0, 0, 0],
-                Target::Database(oid) => [1, oid, 0],
-                Target::Table(table) => [2, table.oid, 0],
-                Target::Index(table, id) => [3, table.oid, id],
-                Target::Node(node) => [4, node.0, 0],
-                Target::Partition(table, partition) => [5, table.oid, partition],
-            };
-            numbers.into_iter().for_each(|n| put_u64(out, u64::from(n)));
+            target.encode(out);
             put_bytes(out, name.as_bytes());
             put_bytes(out, value.as_bytes());
         }
@@ -252,20 +318,7 @@ impl Settings {
     pub fn decode(r: &mut Reader) -> Result<Settings, DecodeError> {
         let mut all = BTreeMap::new();
         for _ in 0..r.count(5)? {
-            let (database, numbers) = match [r.u32()?, r.u32()?, r.u32()?] {
-                [6, database, _] => (database, [r.u32()?, r.u32()?, r.u32()?]),
-                numbers => (DEFAULT_DATABASE, numbers),
-            };
-            let table = |oid| TableRef { database, oid };
-            let target = match numbers {
-                [0, ..] => Target::Cluster,
-                [1, oid, _] => Target::Database(oid),
-                [2, oid, _] => Target::Table(table(oid)),
-                [3, oid, id] => Target::Index(table(oid), id),
-                [4, node, _] => Target::Node(NodeId(node)),
-                [5, oid, partition] => Target::Partition(table(oid), partition),
-                _ => return Err(DecodeError::Invalid("target of a setting")),
-            };
+            let target = Target::decode(r)?;
             let mut text = || String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text"));
             all.insert((target, text()?), text()?);
         }
@@ -319,6 +372,10 @@ pub struct Zone {
     pub(crate) voters_set: Option<usize>,
     /// Where the replicas may be, with or without a vote.
     pub constraints: Constraints,
+    /// They were set as strict ones.
+    pub(crate) is_set_strictly: bool,
+    /// The nodes outside of which its keys are never stored. It is derived when all settings are applied.
+    pub(crate) strict: Residency,
     /// Where the voters may be, within that.
     pub voter_constraints: Constraints,
     /// Each region that the constraints admit has a replica, which answers strong reads.
@@ -360,6 +417,21 @@ impl Zone {
         self.residency().is_pinned()
     }
 
+    /// Is it pinned by strict constraints, which no write and no move may break?
+    pub fn is_strict(&self) -> bool {
+        self.strict.is_pinned()
+    }
+
+    /// May a node of this locality be given its keys?
+    pub fn admits(&self, locality: &Locality) -> bool {
+        self.strict.admits(locality)
+    }
+
+    fn derive_strict(&mut self) {
+        self.strict = if self.is_set_strictly { self.residency() } else { Residency::default() };
+        self.is_set_strictly = self.is_strict();
+    }
+
     /// May copies of the rows of `other` be stored in this zone?
     pub fn is_within(&self, other: &Zone) -> bool {
         self.residency().is_within(&other.residency())
@@ -390,7 +462,8 @@ impl Zone {
             }
             "voter_constraints" => self.voter_constraints = value.parse()?,
             "global_reads" => self.global_reads = boolean(value)?,
-            "constraints" => self.constraints = value.parse()?,
+            "constraints" => (self.constraints, self.is_set_strictly) = (value.parse()?, false),
+            STRICT => self.is_set_strictly = true,
             "lease_preferences" => self.lease_preferences = Conditions::parse_lists(value)?,
             "gc.ttlseconds" => self.ttl = Some(Duration::from_secs(count(value, 1, i32::MAX as u64)?)),
             "range_max_bytes" => [self.bytes_max, self.bytes_max_few_nodes] = [bytes(value)?; 2],
@@ -433,7 +506,10 @@ pub struct Policy {
     pub(crate) homes: Homes,
     /// By first key; each ends at the next.
     zones: BTreeMap<Key, Arc<Zone>>,
+    /// The cluster's zone, from which all others inherit.
+    default: Zone,
     has_pinned: bool,
+    has_strict: bool,
 }
 
 impl Policy {
@@ -482,6 +558,7 @@ impl Policy {
                 }
             }
         }
+        policy.zones.values_mut().for_each(|zone| Arc::make_mut(zone).derive_strict());
         // A write ends the leases on its whole shard, so a global table is a zone of its own.
         let global = settings.iter().filter(|s| matches!(s, (Target::Table(_), "global_reads", _)));
         let global = global.filter_map(|(table, ..)| spans.get(&table)).flatten();
@@ -489,13 +566,67 @@ impl Policy {
         policy.zones.retain(|key, zone| {
             before.replace(zone.clone()).as_ref() != Some(zone) || (zone.global_reads && apart.contains(key))
         });
+        policy.default = default.clone();
+        // The system keys hold no rows, and every region needs them to survive.
+        default.is_set_strictly = false;
         // Everything needs the system keys and the catalog: they last as long as any table.
         default.replicas = policy.zones.values().map(|z| z.replicas).max().unwrap_or(default.replicas);
         // Every node renews its lease there, and must not wait for all regions.
         default.global_reads = false;
         policy.zones.insert(Key::new(), Arc::new(default));
         let has_pinned = policy.zones.values().any(|zone| zone.is_pinned());
-        Policy { settings, has_pinned, ..policy }
+        Policy { has_strict: settings.has_strict(), settings, has_pinned, ..policy }
+    }
+
+    /// The zone that these values, applied in their order, make of the cluster's.
+    pub fn zone_with(&self, values: &[(String, String)]) -> Zone {
+        let mut zone = self.default.clone();
+        values.iter().for_each(|(name, value)| _ = zone.set(name, value));
+        zone.derive_strict();
+        zone
+    }
+
+    /// Gives keys that the catalog does not account for their zones. Later ones win. How long old versions
+    /// are kept stays as it is, because that may still be changed for a dropped table.
+    pub fn with_detached(mut self, detached: &[Detached]) -> Policy {
+        let mut known: BTreeMap<_, Arc<Zone>> = BTreeMap::new();
+        let is_valid = |span: &KeyRange| span.start >= keyspace::first_user_key() && span.start < span.end;
+        for Detached { range, values } in detached.iter().filter(|detached| is_valid(&detached.range)) {
+            let ttl = self.zone(&range.start).ttl;
+            let zone = || Arc::new(Zone { ttl, ..self.zone_with(values) });
+            let zone = known.entry((values, ttl)).or_insert_with(zone).clone();
+            self.zones.insert(range.end.clone(), self.zone(&range.end).clone());
+            self.zones
+                .range_mut(range.start.clone()..range.end.clone())
+                .for_each(|(_, old)| *old = zone.clone());
+            self.has_pinned |= zone.is_pinned();
+            self.zones.insert(range.start.clone(), zone);
+        }
+        // The system keys and global tables keep zones of their own.
+        let mut before = None;
+        self.zones.retain(|key, zone| {
+            key.is_empty() || before.replace(zone.clone()).as_ref() != Some(zone) || zone.global_reads
+        });
+        self
+    }
+
+    /// See [`Settings::has_strict`].
+    pub fn has_strict(&self) -> bool {
+        self.has_strict
+    }
+
+    /// The keys around this one that lie in its zone.
+    pub fn span(&self, key: &[u8]) -> KeyRange {
+        let before = self.zones.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        let behind = self.zones.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded)).next();
+        let [start, end] = [before, behind].map(|zone| zone.map_or_else(Key::new, |(key, _)| key.clone()));
+        KeyRange { start, end }
+    }
+
+    /// A range, divided by zones.
+    pub fn zones_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (KeyRange, &'a Arc<Zone>)> {
+        let starts = std::iter::once(&range.start).chain(self.boundaries(range));
+        starts.map(|start| (self.span(start).intersect(range), self.zone(start)))
     }
 
     /// Is any zone pinned?

@@ -77,11 +77,13 @@ impl Status {
     }
 
     /// The shards that have a leader, but a dead voter or too few voters. A cluster with fewer nodes than
-    /// replicas, such as a single node, is taken to be meant that way.
+    /// replicas, such as a single node, is taken to be meant that way, and so is a strict zone.
     pub fn under_replicated(&self) -> impl Iterator<Item = &Shard> {
-        let members = self.members().count();
         self.survey.shards.iter().filter(move |Shard { at, .. }| {
-            let (voters, wanted) = (&at.members.voters, self.survey.policy.zone(at.ranges.start()).replicas);
+            let zone = self.survey.policy.zone(at.ranges.start());
+            let members =
+                self.members().filter(|node| zone.admits(&self.survey.nodes[node].locality)).count();
+            let (voters, wanted) = (&at.members.voters, zone.replicas);
             !voters.iter().all(|node| self.is_up(*node)) || (voters.len() < wanted && wanted <= members)
         })
     }

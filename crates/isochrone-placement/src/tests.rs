@@ -13,6 +13,7 @@ use crate::*;
 mod noise;
 mod non_voters;
 mod regroup;
+mod residency;
 
 fn set_sticky(shard: &mut Shard, is_sticky: bool) {
     shard.boundaries = Vec::from_iter(is_sticky.then(|| shard.at.ranges.start().to_vec()));
@@ -88,10 +89,9 @@ impl Cluster {
         for Shard { at, .. } in &mut self.is.shards {
             let leader = at.leader;
             if let Some(TargetReplicas { voters, .. }) = plan.moves.get(&at.shard) {
-                assert!(
-                    voters.len() >= at.members.voters.len().min(seen.policy.zone(at.ranges.start()).replicas),
-                    "PL1"
-                );
+                let zone = seen.policy.zone(at.ranges.start());
+                let home = if zone.is_strict() { seen.nodes_of(zone).len() } else { usize::MAX };
+                assert!(voters.len() >= at.members.voters.len().min(zone.replicas).min(home), "PL1");
                 for new in voters.iter().filter(|n| !at.members.contains(**n)) {
                     assert_eq!(seen.nodes[new].health, Health::Live, "PL1");
                     *arriving.entry(*new).or_default() += 1;

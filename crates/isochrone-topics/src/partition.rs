@@ -110,6 +110,12 @@ impl Partition {
         if is_full { Err(Code::STORAGE_ERROR.into()) } else { Ok(()) }
     }
 
+    /// Records of a pinned topic wait until the partition is in its place.
+    async fn await_place(&self) -> Result<()> {
+        let Some(placing) = self.store.place(&self.key) else { return Ok(()) };
+        Ok(placing.await?)
+    }
+
     /// Is a batch's producer so new, or so new here, that the partition cannot have forgotten it? Then its second
     /// batch is refused if its first has failed (TP1).
     fn is_recent(&self, topic: &Topic, batch: &Batch, now_ms: i64) -> bool {
@@ -144,6 +150,7 @@ impl Partition {
         let is_recent = self.is_recent(topic, &batch, now_ms);
         step.await?;
         self.check_room()?;
+        self.await_place().await?;
         self.imported.get_or_try_init(|| self.import()).await?;
         let (config, mut memory) = (topic.config.clone(), self.env.memory.account());
         let is_compressed = batch.is_compressed();
@@ -171,6 +178,7 @@ impl Partition {
         batches: Vec<(Timestamp, Batch)>,
     ) -> Result<()> {
         self.check_room()?;
+        self.await_place().await?;
         self.imported.get_or_try_init(|| self.import()).await?;
         batches.iter().for_each(|(_, batch)| metrics::count_written("changes", batch));
         let items =

@@ -259,6 +259,9 @@ async fn run(coordinator: Arc<Coordinator>, mut request: Request) -> Result<Time
     let keys = std::mem::take(&mut request.locks);
     let mut locks = Locks { client: coordinator.client.clone(), txn: request.txn, keys };
     let wrote = !request.writes.is_empty();
+    if let Some(placing) = coordinator.place(request.writes.iter().map(|write| &write.key[..])) {
+        placing.await?;
+    }
     let _writing = if wrote { coordinator.begin_write().await } else { None };
     let (mut pushes, mut aborts) = (0, 0);
     let result = loop {

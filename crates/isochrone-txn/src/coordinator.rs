@@ -83,6 +83,8 @@ pub struct Coordinator {
     pub(crate) window: CongestionWindow,
     gate: OnceLock<Arc<dyn WriteGate>>,
     pub(crate) gateway: OnceLock<Arc<dyn Gateway>>,
+    /// Some zone has strict constraints, so the gateway is asked before each write.
+    has_strict_zones: AtomicBool,
     pub(crate) sampler: OnceLock<Arc<dyn AppendSampler>>,
     broken: OnceLock<(&'static str, String)>,
     pub(crate) commits: std::sync::atomic::AtomicU64,
@@ -121,6 +123,7 @@ impl Coordinator {
             follow_ups: Default::default(),
             gate: OnceLock::new(),
             gateway: OnceLock::new(),
+            has_strict_zones: AtomicBool::new(false),
             sampler: OnceLock::new(),
             broken: OnceLock::new(),
             commits: 0.into(),
@@ -132,6 +135,20 @@ impl Coordinator {
             changing: HotRows::default(),
             config,
         }))
+    }
+
+    /// Says whether any zone has strict constraints.
+    pub fn set_strict_zones(&self, exist: bool) {
+        self.has_strict_zones.store(exist, Ordering::Release);
+    }
+
+    /// See [`Gateway::place`]. Without strict constraints it is one atomic load.
+    #[inline]
+    pub(crate) fn place<'k>(
+        &self,
+        mut keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Option<BoxFuture<'static, Result<(), Error>>> {
+        self.has_strict_zones.load(Ordering::Acquire).then(|| self.gateway.get()?.place(&mut keys))?
     }
 
     /// Makes all commits pass a gate. Only the first call counts.

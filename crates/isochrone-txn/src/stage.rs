@@ -200,6 +200,9 @@ pub(crate) async fn stage(
             || anchored && !alone && coordinator.window.has_room(under_way.len(), is_behind)
         {
             let writes = rest.cut(coordinator).await?;
+            if let Some(placing) = coordinator.place(writes.iter().map(|write| &write.key[..])) {
+                placing.await?;
+            }
             let (Some(first), Some(last)) = (writes.first(), writes.last()) else { break };
             let no = numbers.next().expect("there are more numbers than rows");
             // Every piece stores the anchor's key, and the anchor those of all.

@@ -350,6 +350,10 @@ impl KvStore for Store {
         self.services.placement()
     }
 
+    fn place(&self, key: &[u8]) -> Option<BoxFuture<'static, Result<(), Error>>> {
+        self.coordinator.place(std::iter::once(key))
+    }
+
     fn sequences(&self) -> Option<&dyn isochrone_kv::sequence::Sequences> {
         self.services.sequences()
     }

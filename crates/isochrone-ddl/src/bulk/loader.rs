@@ -24,7 +24,9 @@ use isochrone_catalog::relation::CatalogView;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_exec::constraints::claims::{ANNOUNCED_KEYS_MAX, claim_entry, claim_row};
 use isochrone_exec::writes::moves::note_arrival;
+use isochrone_gateway::database::Database;
 use isochrone_gateway::journal::{Entry, TableJournal};
+use isochrone_gateway::residency::Declared;
 use isochrone_kv::{BatchRead, BoxFuture, KvStore, KvTxn, Lock, Sorter, TxnOptions};
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
@@ -75,6 +77,8 @@ pub struct Loader {
     settings: Settings,
     rows: usize,
     staged_bytes: usize,
+    /// The zones of the keys that no committed descriptor leads to (ZR3).
+    _declared: Option<Declared>,
 }
 
 impl Loader {
@@ -107,6 +111,8 @@ impl Loader {
             settings: settings.clone(),
             rows: 0,
             staged_bytes: 0,
+            _declared: (catalog.names().filter(|_| target != Target::Visible))
+                .map(|names| Database::of(names).declare_table(&names.snapshot, table)),
         })
     }
 

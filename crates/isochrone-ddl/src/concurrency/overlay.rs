@@ -24,9 +24,11 @@ use isochrone_gateway::database::Database;
 use isochrone_gateway::dropped::Retirement;
 use isochrone_gateway::gateways;
 use isochrone_gateway::locks::Mode;
+use isochrone_gateway::residency::exposed_indexes;
 use isochrone_kv::{BatchRead, BoxFuture, Lock, Savepoint};
 use isochrone_plan::bind::session_names::SessionNames;
 use isochrone_sched::Wait;
+use isochrone_types::output::Notice;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, SqlState};
 
@@ -50,6 +52,13 @@ impl DdlState {
     #[inline]
     pub fn rebase(&mut self, db: &Arc<Database>) -> Result<(), Error> {
         if self.overlay.is_none() { Ok(()) } else { self.rebase_on(db, db.catalog().current()) }
+    }
+
+    /// Declares the storage of the tables that it has changed, under the zones that they have now (ZR3).
+    pub fn declare(&mut self, db: &Database) {
+        if let Some(overlay) = &self.overlay {
+            self.declared.extend(db.declare(overlay, self.changed.iter().copied()));
+        }
     }
 
     fn rebase_on(&mut self, db: &Arc<Database>, newer: Arc<CatalogSnapshot>) -> Result<(), Error> {
@@ -136,7 +145,9 @@ impl DdlContext<'_> {
         self.state.settled = Some(self.catalog());
         // Literals of enums and `regclass` are read in the catalog of this attempt.
         self.settings.catalog.set((self.catalog().stamp, 0), || SessionNames(self.names()));
+        let before = self.catalog();
         let output = statement.attempt(self).await?;
+        self.warn_of_new_indexes(&before);
         dependents::settle(self, statement.cascades()).await?;
         access::settle(self)?;
         if let (Some(unchanged), Some(overlay)) = (self.state.unchanged.take(), &self.state.overlay)
@@ -149,6 +160,20 @@ impl DdlContext<'_> {
             gateways::confirm(self.db).await;
         }
         Ok(output)
+    }
+
+    /// Warns of the indexes that a statement has made, if they take columns of pinned rows elsewhere.
+    fn warn_of_new_indexes(&mut self, before: &CatalogSnapshot) {
+        if !self.db.has_strict_zones() {
+            return;
+        }
+        let catalog = self.catalog();
+        for entry in self.state.changed.iter().filter_map(|id| catalog.table_by_key_id(*id)) {
+            let old = before.table_by_oid(entry.table.oid).map_or(&[][..], |old| &old.table.indexes);
+            let warnings =
+                exposed_indexes(self.db, &catalog, &entry.table, |new| old.iter().all(|i| i.id != new.id));
+            self.notices.extend(warnings.into_iter().map(|text| Notice::new("WARNING", "01000", text)));
+        }
     }
 
     /// Whether an error may come from what others changed while the attempt waited for a table.
@@ -345,6 +370,12 @@ impl DdlContext<'_> {
             return Ok(());
         }
         let (after, mut ids) = (self.root(), BTreeSet::new());
+        let dropped = self.state.on_commit.iter().filter_map(|action| match *action {
+            Action::ClearTable(id) => Some((id, None)),
+            Action::ClearIndex(id, index) => Some((id, Some(index))),
+            _ => None,
+        });
+        self.db.keep_zones(self.txn, self.state.base.as_ref().unwrap_or(&after), dropped)?;
         self.state.on_commit.retain(|action| {
             let Action::ClearTable(id) = action else { return true };
             let is_temporary = isochrone_base::keyspace::TEMPORARY_TABLES.contains(id);
@@ -360,6 +391,8 @@ impl DdlContext<'_> {
 
     /// Before COMMIT: locks the version key, and raises the version (OV2).
     pub async fn raise_version(&mut self) -> Result<(), Error> {
+        self.state.declare(self.db);
+        self.txn.place_writes().await.map_err(kv_error)?;
         self.close_gates().await?;
         if let Some((key, lock)) = self.state.own_role.take() {
             self.txn.queue_for(&key, lock).await.map_err(kv_error)?;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use isochrone_base::version::OPAQUE_ROW_IDS;
 use isochrone_catalog::descriptor::{SequenceDescriptor, TableDescriptor};
 use isochrone_catalog::former_key;
-use isochrone_types::{Datum, Error};
+use isochrone_types::{Datum, Error, SqlState};
 
 use crate::DdlContext;
 use crate::bulk::rewrite::{has_rows, rewrite_table};
@@ -18,6 +18,14 @@ pub(crate) async fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Err
     let table = &ctx.table(oid)?;
     // Checks that wait hold columns of the key.
     ctx.state.deferred.refuse("ALTER TABLE", table, true)?;
+    if ctx.db.has_pinned_partitions(ctx.database.oid, table) && has_rows(ctx, table).await? {
+        let message = format!(
+            "the primary key of \"{}\" has pinned partitions, whose rows would be unpinned",
+            table.name
+        );
+        return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Discard the zones of its partitions first, or copy the rows to a new table."));
+    }
     // The zones of PARTITION BY go with the key. An empty table gets ordinary ids at no cost.
     let can_stay = ctx.store().has_version(OPAQUE_ROW_IDS) && table.primary.partitions.columns == 0;
     if !(can_stay && has_rows(ctx, table).await?) {

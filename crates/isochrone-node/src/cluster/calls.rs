@@ -94,6 +94,11 @@ pub(super) enum Call {
     /// Give me global leases on these shards, which you lead. Answer: a `Vec<Option<Grant>>`. Since cluster
     /// version 4.
     RenewLeases(Vec<GrantRequest>),
+    /// Who stores this key, whose shard you lead? Answer: `Holders`. This and the next are of cluster version
+    /// 4.
+    Holders(Key),
+    /// Split the shard that you lead at this key.
+    SplitAt(Key),
 }
 
 impl Message for Call {
@@ -167,6 +172,10 @@ impl Message for Call {
                 put_u64(out, keys.len() as u64);
                 keys.iter().for_each(|key| put_bytes(out, key));
             }
+            Call::Holders(key) | Call::SplitAt(key) => {
+                out.push(if matches!(self, Call::Holders(_)) { 60 } else { 61 });
+                put_bytes(out, key);
+            }
             Call::ReturnLease(shard, IndexId { table, index }, incarnation) => {
                 (31, (*shard, *incarnation)).put(out);
                 (u64::from(*table), u64::from(*index)).put(out);
@@ -212,6 +221,8 @@ impl Message for Call {
                 Call::ReturnLease(shard, IndexId { table: r.u32()?, index: r.u32()? }, incarnation)
             }
             40 => Call::RenewLeases(Vec::take(r)?),
+            60 => Call::Holders(r.key()?),
+            61 => Call::SplitAt(r.key()?),
             _ => return Err(DecodeError::Invalid("call")),
         })
     }
@@ -420,6 +431,8 @@ impl Cluster {
             Call::Traffic => encode(Ok(self.report_traffic())),
             Call::SplitOff(keys, epoch) => encode(self.split_off_here(keys, epoch).await),
             Call::Halve(keys, epoch) => encode(self.halve_here(keys, epoch).await),
+            Call::Holders(key) => encode(self.holders_here(&key).await),
+            Call::SplitAt(key) => encode(self.split_for_zone(key).await),
             Call::Flush => encode(self.flush().await),
             Call::Expect(shard) => {
                 if shard.ranges.iter().all(|range| shards.ranges(range).is_empty()) {
@@ -459,7 +472,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..32, 0..40)) {
+        fn any_bytes_are_refused_or_come_back(bytes in proptest::collection::vec(0u8..64, 0..40)) {
             fn check<T: Message + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
                 if let Ok(x) = T::take(&mut Reader::new(Bytes::copy_from_slice(bytes))) {
                     assert_eq!(T::decode(x.encode().into()), Ok(x));

@@ -71,7 +71,10 @@ pub(crate) fn freshest(all: Vec<ReplicaStatus>) -> BTreeMap<ShardId, ReplicaStat
 
 impl Cluster {
     /// Lets a shard's leader go on towards these members.
-    pub(super) async fn change_members(&self, shard: &Descriptor, target: Members) -> Result<(), Error> {
+    ///
+    /// # Errors
+    /// The leader cannot be reached, or refuses the step.
+    pub async fn change_members(&self, shard: &Descriptor, target: Members) -> Result<(), Error> {
         match shard.leader.filter(|n| *n != self.identity.node) {
             Some(leader) => {
                 let Members { voters, learners, .. } = target;
@@ -84,7 +87,9 @@ impl Cluster {
 
     /// Some steps of a group that is led here.
     pub(crate) async fn change_members_here(&self, shard: ShardId, target: Members) -> Result<(), Error> {
+        let mut admission = self.expect_members(shard, &target.all());
         for _ in 0..STEPS_MAX {
+            self.admit_members(&mut admission).await?; // ZR2
             let growing = self.placing.growing.lock().await;
             if self.local.is_alone() {
                 self.set_alone(false).await?; // N10

@@ -158,6 +158,11 @@ impl Page {
             only(status.under_replicated().count() as f64),
         );
         self.gauge(
+            "isochrone_cluster_ranges_misplaced",
+            "pinned ranges with a replica outside their constraints that need an operator",
+            only(status.survey.misplaced().iter().filter(|keys| keys.obstacle.is_lasting()).count() as f64),
+        );
+        self.gauge(
             "isochrone_cluster_survey_age_seconds",
             "the age of the figures about nodes and shards",
             only(between(status.survey.now, now).as_secs_f64()),

@@ -8,7 +8,7 @@ use isochrone_backup::health::BackupHealth;
 use isochrone_base::Timestamp;
 use isochrone_log::slots::Slot;
 use isochrone_node::cluster::mesh::{Pace, Report, Vitals};
-use isochrone_placement::Health;
+use isochrone_placement::{Health, Misplaced};
 
 use super::facts::{ClusterFacts, NodeFacts, Records, between};
 use super::links::{faulty_links, has_only_unstable_links};
@@ -97,6 +97,17 @@ fn of_shards_and_nodes(ClusterFacts { status, records, .. }: &ClusterFacts) -> V
             format!("Replicas are missing for {}.", count(shards, "shard")),
             "Stop no other node. The column \"state\" of isochrone.placement says what each shard waits for.",
         ));
+    }
+    let lasting = status.survey.misplaced().into_iter().filter(|keys| keys.obstacle.is_lasting());
+    let sentence = |keys: Misplaced| {
+        format!("Shard {} is outside {}: {}.", keys.shard, keys.residency, keys.obstacle.words())
+    };
+    let mut lasting = Vec::from_iter(lasting.map(sentence));
+    lasting.dedup();
+    if !lasting.is_empty() {
+        let remedy =
+            "See isochrone.misplaced. Start nodes that meet the constraints, or configure the zone again.";
+        all.push(warning("IsochroneRowsMisplaced", listing(lasting, " "), remedy));
     }
     all
 }

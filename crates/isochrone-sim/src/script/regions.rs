@@ -11,6 +11,7 @@ pub mod homes;
 pub mod logins;
 pub mod non_voters;
 pub mod outages;
+pub mod placing;
 pub mod residency;
 pub mod schema_changes;
 pub mod zones;

@@ -49,7 +49,12 @@ impl RowSink for Rows {
 
 impl Client {
     pub(crate) async fn connect(database: &Arc<Frontend>) -> Result<Client, Error> {
-        let mut client = Client(database.connect("root", "isochrone").await?);
+        Client::connect_to(database, "isochrone").await
+    }
+
+    /// The same in the database of this name.
+    pub(crate) async fn connect_to(database: &Arc<Frontend>, name: &str) -> Result<Client, Error> {
+        let mut client = Client(database.connect("root", name).await?);
         client.run(&format!("SET lock_timeout = {}", LOCK_WAIT_MAX.as_millis()), &[]).await?;
         Ok(client)
     }
@@ -76,6 +81,12 @@ impl Client {
     pub(crate) fn take_payloads(&mut self) -> Result<Vec<String>, Error> {
         let all = std::iter::from_fn(|| self.0.take_notification().transpose());
         all.map(|notification| notification.map(|n| n.payload.clone())).collect()
+    }
+
+    /// The warnings that the server has sent since the last call.
+    pub(crate) fn warnings(&mut self) -> Vec<String> {
+        let notices = self.0.take_notices().into_iter();
+        notices.filter(|notice| notice.severity == "WARNING").map(|notice| notice.message).collect()
     }
 
     /// As [`Client::run`], for whoever takes the rows as they come.

@@ -2,6 +2,7 @@
 
 mod alone;
 mod homes;
+mod placing;
 
 use isochrone_sim::script::regions::{costs, residency, zones};
 

@@ -477,11 +477,19 @@ impl KvTxn for Txn {
         self.writes.buffer.show();
     }
 
+    fn place_writes(&mut self) -> BoxFuture<'_, Result<(), Error>> {
+        self.writes.place(&self.cx).unwrap_or_else(|| Box::pin(std::future::ready(Ok(()))))
+    }
+
     fn stage(&mut self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.start().await?;
             self.request_postponed().await.map_err(|e| self.fail(e))?;
             self.writes.seal_journal();
+            // The commit would wait for that within its schema lease.
+            if let Some(placing) = self.writes.place(&self.cx) {
+                placing.await?;
+            }
             // If this is dropped, some writes are gone.
             let given_up = Error::Unavailable("the transaction was given up while it wrote its rows".into());
             self.failure = Failure::permanent(Some(given_up));

@@ -2,7 +2,7 @@
 
 use isochrone_base::{KeyRange, Value, version};
 use isochrone_kv::buffer::WriteBuffer;
-use isochrone_kv::{Error, Page, Savepoint, ScanOptions};
+use isochrone_kv::{BoxFuture, Error, Page, Savepoint, ScanOptions};
 
 use super::context::Context;
 use crate::readset::ReadSet;
@@ -62,6 +62,11 @@ impl Writes {
         let staging = &cx.coordinator.config.staging;
         let exceeds = self.buffer.bytes() > staging.bytes_min || self.buffer.rows() > staging.rows_min;
         !self.has_edit && (exceeds && cx.has(version::STAGING) || !self.spilled.is_empty())
+    }
+
+    /// See [`isochrone_kv::Gateway::place`]. Spilled writes are placed piece by piece.
+    pub fn place(&self, cx: &Context) -> Option<BoxFuture<'static, Result<(), Error>>> {
+        cx.coordinator.place(self.buffer.history().map(|(key, _)| key))
     }
 
     pub fn spill_is_due(&self, cx: &Context) -> bool {

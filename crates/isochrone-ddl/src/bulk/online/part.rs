@@ -7,6 +7,7 @@ use isochrone_base::{Key, Value};
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_catalog::rows::RowCodec;
 use isochrone_gateway::cleanup::Reservation;
+use isochrone_gateway::residency::Declared;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::{Datum, Error};
 
@@ -23,6 +24,7 @@ pub(super) struct Part {
     pub loader: Option<Loader>,
     pub rows: u64,
     _reservation: Reservation,
+    _declared: Declared,
 }
 
 /// What a step does to one key of the shadow table.
@@ -55,6 +57,7 @@ impl Part {
             loader: Some(loader.creating()),
             rows: 0,
             _reservation: Reservation::new(&ctx.db.cleanup, table_id),
+            _declared: ctx.db.declare_table(&ctx.catalog(), &new),
         })
     }
 

@@ -2,7 +2,7 @@
 //! stores each shard's target replicas, and has the leaders move towards them.
 //!
 //! A round remembers nothing that matters, so the next leader of the meta range goes on from wherever this
-//! one stops. A target is dropped when it is reached, when a node that it adds is gone, or after
+//! one stops. A target is dropped when it is reached, when a node that it adds is gone or ruled out, or after
 //! [`TARGET_AGE_MAX`]. A membership change without a target is brought to its nearest end.
 //!
 //! Invariant PL11: a controller that has lost the meta range during a round drops its plan. A node that has
@@ -39,12 +39,16 @@ struct Kept {
 
 fn drop_ended_targets(survey: &mut Survey) {
     let is_complete = survey.is_complete();
-    let Survey { targets, shards, nodes, now, .. } = survey;
+    let Survey { targets, shards, nodes, now, policy, .. } = survey;
     targets.retain(|id, target| {
-        let Some(Descriptor { members, .. }) = shards.iter().map(|s| &s.at).find(|at| at.shard == *id) else {
+        let Some(Descriptor { members, ranges, .. }) =
+            shards.iter().map(|s| &s.at).find(|at| at.shard == *id)
+        else {
             return !is_complete;
         };
-        let is_there = |n: &NodeId| members.voters.contains(n) || nodes[n].health <= Health::Draining;
+        let may_join =
+            |n: &NodeId| nodes[n].health <= Health::Draining && policy.admits(ranges, &nodes[n].locality);
+        let is_there = |n: &NodeId| members.voters.contains(n) || may_join(n);
         *members != target.members()
             && target.voters.iter().all(is_there)
             && target.non_voters.iter().all(|n| members.learners.contains(n) || is_there(n))
@@ -168,7 +172,7 @@ impl Cluster {
         })
     }
 
-    async fn step_towards(&self, shard: &Descriptor, target: Members) -> Result<(), Error> {
+    pub(super) async fn step_towards(&self, shard: &Descriptor, target: Members) -> Result<(), Error> {
         let new = target.all().into_iter().filter(|n| !shard.members.voters.contains(n)).collect();
         // Who misses it makes the replica when the leader has spoken for a while.
         let call = Call::Expect(shard.clone());

@@ -6,6 +6,7 @@
 //!     status      the same for operators, also without a majority
 //!     controller  where the meta range is led: plans, and carries the plan out
 //!     reshape     where a shard is led: splits, and the steps of merges
+//!     residency   pinned keys get their place before they are written, and keep it
 //!     operator    what SQL and `isochrone node` ask for
 //!     alone       from one node to several, and back
 //!     upgrade     membership and surveys in cluster version 1
@@ -19,6 +20,7 @@ mod alone;
 mod controller;
 mod operator;
 mod reshape;
+mod residency;
 mod status;
 mod survey;
 pub(super) mod traffic;
@@ -33,6 +35,7 @@ use isochrone_base::{Key, ShardId, Term, Timestamp, keyspace, version};
 use isochrone_env::processor::Reading;
 use isochrone_kv::{Error, KvTxn, Lock, TxnOptions};
 use isochrone_placement::{Locality, Policy, Settings, TargetReplicas};
+use isochrone_txn::Coordinator;
 use isochrone_txn::retry::retry;
 
 use super::Cluster;
@@ -65,6 +68,7 @@ pub(crate) struct Placing {
     policy: RwLock<Option<Arc<Policy>>>,
     /// The newest settings that were read or written here, over the defaults, and when they held.
     settings: RwLock<Option<(Timestamp, Arc<Settings>)>>,
+    residency: residency::State,
     /// When the keys that had no leader in the last status were first found so, by their start and their
     /// last known term. A leader in between has raised that.
     unavailable_since: Mutex<BTreeMap<(Key, Term), Timestamp>>,
@@ -92,12 +96,15 @@ impl Placing {
     }
 
     /// Reads may end in another order than they began.
-    fn remember(&self, settings: &Settings, at: Timestamp) {
+    fn remember(&self, settings: &Settings, at: Timestamp, coordinator: &Coordinator) {
         let settings = settings.clone().or(&self.defaults);
         match &mut *write(&self.settings) {
             Some((known_at, _)) if *known_at > at => {}
             Some((known_at, known)) if **known == settings => *known_at = at,
-            known => *known = Some((at, Arc::new(settings))),
+            known => {
+                coordinator.set_strict_zones(settings.has_strict());
+                *known = Some((at, Arc::new(settings)));
+            }
         }
     }
 
@@ -164,7 +171,8 @@ impl Cluster {
                     Some(Vec::from_iter(new.targets.clone()).encode().into()),
                 )?;
             }
-            self.placing.remember(&new.settings, txn.commit().await?);
+            let at = txn.commit().await?;
+            self.placing.remember(&new.settings, at, self.store()?.coordinator());
             Ok(new)
         });
         let stored = edited.await?;
@@ -182,17 +190,17 @@ impl Cluster {
 
     /// The policy as it is now.
     pub(crate) async fn policy(&self) -> Result<Arc<Policy>, Error> {
-        self.policy_of(self.stored().await?.settings).await
+        self.policy_of(self.stored().await?.settings, false).await
     }
 
-    async fn policy_of(&self, settings: Settings) -> Result<Arc<Policy>, Error> {
-        let targets = settings.zones();
-        let spans = match self.liveness.gateway() {
-            _ if targets.is_empty() => BTreeMap::new(),
-            Some(gateway) => gateway.spans(targets).await.map_err(Error::Unavailable)?,
+    /// See [`isochrone_kv::Gateway::policy`].
+    async fn policy_of(&self, settings: Settings, is_exact: bool) -> Result<Arc<Policy>, Error> {
+        let settings = settings.or(&self.placing.defaults);
+        let policy = Arc::new(match self.liveness.gateway() {
+            _ if settings.zones().is_empty() => Policy::new(settings, &BTreeMap::new()),
+            Some(gateway) => gateway.policy(settings, is_exact).await.map_err(Error::Unavailable)?,
             None => return Err(Error::Unavailable("the catalog is not open yet".into())),
-        };
-        let policy = Arc::new(Policy::new(settings.or(&self.placing.defaults), &spans));
+        });
         *write(&self.placing.policy) = Some(policy.clone());
         Ok(policy)
     }

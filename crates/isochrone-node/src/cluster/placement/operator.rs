@@ -2,12 +2,12 @@
 //! it even if the caller stops waiting.
 
 use isochrone_base::{KeyRange, NodeId, ShardId, version};
-use isochrone_kv::placement::{Compared, Placement};
+use isochrone_kv::placement::{Compared, Placed, Placement};
 use isochrone_kv::{Error, ScanOptions};
 use isochrone_net::BoxFuture;
 use isochrone_placement::{
-    Health, Intent, Reason, Settings, Status, Survey, Target, TargetReplicas, Unavailable, ZONE_SETTINGS,
-    explain, explain_traffic,
+    Health, Intent, Reason, Residency, Settings, Status, Survey, Target, TargetReplicas, Unavailable,
+    ZONE_SETTINGS, explain, explain_traffic,
 };
 use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
@@ -23,6 +23,20 @@ fn no_such(node: NodeId) -> String {
 
 /// Are enough nodes left for every zone, as far as it has its replicas now?
 fn check_enough(survey: &Survey, settings: &Settings, leaves: NodeId) -> Result<(), String> {
+    for shard in survey.held_by(leaves).filter(|shard| survey.admits(shard, leaves)) {
+        let zone = survey.policy.zone(shard.at.ranges.start());
+        let left =
+            || survey.nodes_of(zone).into_iter().filter(|node| settings.intent(*node).is_none()).count();
+        if zone.is_strict() && left() < shard.at.members.voters.len().min(zone.replicas) {
+            return Err(format!(
+                "shard {} of node {leaves} is pinned to {}, where {} nodes would be left: start another \
+                 node there with --join, or lower num_replicas in its zone",
+                shard.at.shard,
+                zone.residency(),
+                left()
+            ));
+        }
+    }
     let needed = survey
         .held_by(leaves)
         .map(|s| s.at.members.voters.len().min(survey.policy.zone(s.at.ranges.start()).replicas));
@@ -289,9 +303,26 @@ impl Placement for Cluster {
             {
                 return Err(Error::Unavailable(version::refusal_with_hint("this setting")));
             }
-            let set = |stored: &mut super::Stored| stored.settings.set_all(target, values);
+            let set = |stored: &mut super::Stored| {
+                stored.settings.set_all(target, values)?;
+                if self.version().has(version::REGIONS)
+                    && values.iter().any(|(name, _)| name == "constraints")
+                {
+                    stored.settings.make_strict(target);
+                }
+                Ok(())
+            };
             self.edit(&set).await.map(drop)
         })
+    }
+
+    fn place<'a>(
+        &'a self,
+        key: &'a [u8],
+        span: KeyRange,
+        residency: Residency,
+    ) -> BoxFuture<'a, Result<Placed, Error>> {
+        Box::pin(self.place_key(key, span, residency))
     }
 
     fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>> {

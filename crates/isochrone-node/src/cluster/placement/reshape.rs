@@ -123,6 +123,11 @@ impl Cluster {
         self.split_off_here(keys, epoch).await.inspect(|()| count_split(id, "repair"))
     }
 
+    /// Splits empty pinned keys from others, without a boundary that would keep the halves apart.
+    pub(in crate::cluster) async fn split_for_zone(&self, at: Key) -> Result<(), Error> {
+        self.split_here(Cut::At(at)).await
+    }
+
     async fn split_here(&self, cut: Cut) -> Result<(), Error> {
         let shard = self.local.shards().of_key(cut.key()).filter(|s| s.leads());
         let shard = shard.ok_or_else(|| Error::Unavailable("the shard is not led here".into()))?.meta();

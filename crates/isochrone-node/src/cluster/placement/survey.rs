@@ -76,9 +76,10 @@ impl Cluster {
     pub fn survey(&self) -> BoxFuture<'_, Result<Survey, Error>> {
         Box::pin(async move {
             let Stored { settings, targets } = self.stored().await?;
-            let policy = self.policy_of(settings).await?;
+            let policy = self.policy_of(settings, false).await?;
             let reports =
                 if self.places() { self.reports().await } else { self.reports_of_version_1().await? };
+            self.record_localities(&policy, &reports.0).await?;
             Ok(self.survey_of(reports, policy, targets))
         })
     }
@@ -113,6 +114,7 @@ impl Cluster {
             let health =
                 if silent > policy.dead_after.max(SILENT_AFTER) { Health::Dead } else { Health::Suspect };
             let locality = peer.as_ref().map(|p| p.locality.clone()).unwrap_or_default();
+            let locality = policy.settings.locality(node).unwrap_or(locality);
             let seen = nodes.entry(node).or_insert(Node { locality, ..Node::unknown(health) });
             peer.into_iter().for_each(|p| p.locality.clone_from(&seen.locality));
         }

@@ -225,7 +225,7 @@ pub(crate) async fn run(
             "SET CLUSTER SETTING"
         }
         SetClusterSetting(name, value) => {
-            configure_zone(&session.names(), &Zone::Cluster, &[(name.clone(), value.clone())]).await?
+            configure_zone(session, &Zone::Cluster, &[(name.clone(), value.clone())]).await?
         }
         Configure(zone, values) => configure_and_warn(session, zone, values).await?,
         Discard(zone) => {
@@ -264,12 +264,22 @@ async fn show_zone(
 
 /// Gives the command tag.
 async fn configure_zone(
-    names: &Names,
+    session: &mut Session,
     zone: &Zone,
     values: &[(String, Option<String>)],
 ) -> Result<&'static str, Error> {
-    let target = targets(names, zone)?[0].0;
-    configure(&Database::shared(names), target, values).await?;
+    let (names, db) = (session.names(), session.ctx.db.clone());
+    let targets = Vec::from_iter(targets(&names, zone)?.into_iter().map(|(target, _)| target));
+    let target = targets[0];
+    configure(&db, target, values).await?;
+    if let Some(txn) = session.txn.active_mut() {
+        txn.ddl.declare(&db);
+    }
+    if values.iter().any(|(name, _)| name == "constraints" || name == "num_replicas") {
+        for warning in Box::pin(db.review_zone(&names.snapshot, &targets)).await? {
+            session.reporter.warn(&session.settings, SqlState::WARNING, &warning);
+        }
+    }
     Ok(if target == Target::Cluster { "SET CLUSTER SETTING" } else { "CONFIGURE ZONE" })
 }
 
@@ -283,7 +293,7 @@ async fn configure_and_warn(
     let warnings =
         || isochrone_gateway::copies::topic_warnings(&db.policy_under(&names.snapshot), &names.snapshot);
     let before = warnings();
-    let tag = configure_zone(&names, zone, values).await?;
+    let tag = configure_zone(session, zone, values).await?;
     warnings().difference(&before).for_each(|warning| session.warn(SqlState::WARNING, warning));
     Ok(tag)
 }

@@ -120,7 +120,7 @@ async fn the_rows_of_a_partition_are_where_its_zone_says() {
     assert!(refused.unwrap_err().contains("does not exist"));
 }
 
-/// A restored database has the oids of the original.
+/// A restored database has the oids of the original, and begins with copies of its pinned zones.
 #[tokio::test]
 async fn the_zones_of_a_copy_are_its_own() {
     const OF_T: &str = "SELECT DISTINCT voters FROM isochrone.placement WHERE \"table\" = 't' ORDER BY 1";
@@ -138,7 +138,7 @@ async fn the_zones_of_a_copy_are_its_own() {
         inspect::rows(&client, sql).await.unwrap()
     };
     let shown = in_copy("SHOW ZONE CONFIGURATION FROM TABLE t").await;
-    assert_eq!((shown[0].get(1), shown[0].get(2)), (Some("3"), Some("default")));
+    assert_eq!((shown[0].get(1), shown[0].get(2)), (Some("1"), Some("table")));
     in_copy("ALTER TABLE t CONFIGURE ZONE USING num_replicas = 1, constraints = '[+zone=z2]'").await;
     in_copy("ALTER PARTITION p OF TABLE t CONFIGURE ZONE USING constraints = '[+zone=z3]'").await;
     let singles = "SELECT DISTINCT voters FROM isochrone.placement WHERE num_replicas = 1 ORDER BY 1";

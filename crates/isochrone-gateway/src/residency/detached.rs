@@ -1,0 +1,226 @@
+//! The records that keep pinned storage in its zone while the committed catalog lacks it (ZR3).
+//!
+//! New storage gets its records before its first write, and dropped storage in the transaction that drops it.
+//! A record counts for nothing once the catalog has its keys. Every gateway sweeps for records that are no
+//! longer needed, and removes one only if it is still as it was read.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, bank, keyspace};
+use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::{CatalogSnapshot, store};
+use isochrone_jobs::Schedule;
+use isochrone_jobs::state::{self, Space};
+use isochrone_kv::{BoxFuture, KvTxn};
+use isochrone_log::retention;
+use isochrone_placement::{Detached, Policy};
+use isochrone_types::Error;
+use isochrone_types::store_error::kv_error;
+
+use crate::cleanup::first_key;
+use crate::database::Database;
+use crate::dropped::Dropped;
+use crate::sessions::{self, Request};
+
+/// A record is kept for at least this long. By then its transaction has cleared what it has dropped or
+/// aborted.
+const AGE_MIN: Duration = Duration::from_secs(60);
+const SWEEPS: Schedule =
+    Schedule { least: Duration::from_secs(10), busy: Duration::from_secs(20), idle: AGE_MIN };
+
+/// What must be in the catalog for it to account for a record's keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Owner {
+    /// Their table id.
+    Table,
+    /// This index of it.
+    Index(u32),
+    /// It has the keys, and a schema change is about to pin them. That counts where they are not pinned yet.
+    Catalog,
+}
+
+fn table_of<'a>(root: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a TableDescriptor> {
+    let id = keyspace::table_of(key)?;
+    root.everywhere().find_map(|catalog| Some(&*catalog.table_by_key_id(id)?.table))
+}
+
+impl Owner {
+    /// What this catalog lacks of these keys.
+    pub fn of(root: &CatalogSnapshot, range: &KeyRange) -> Owner {
+        let Some(table) = table_of(root, &range.start) else { return Owner::Table };
+        let is_new = |(table_id, id): &(u32, u32)| {
+            KeyRange::prefix(&keyspace::index_prefix(*table_id, *id)).contains_range(range)
+                && *id != 0
+                && table.indexes.iter().all(|index| index.id != *id)
+        };
+        keyspace::user_index_of(&range.start)
+            .filter(is_new)
+            .map_or(Owner::Catalog, |(_, id)| Owner::Index(id))
+    }
+}
+
+/// Its layout: `docs/formats/log.md`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Record {
+    pub since: Timestamp,
+    pub owner: Owner,
+    pub keys: Detached,
+}
+
+impl Record {
+    pub fn row(&self) -> (Key, Bytes) {
+        let mut out = Vec::new();
+        put_ts(&mut out, self.since);
+        let owner = match self.owner {
+            Owner::Table => [0, 0],
+            Owner::Index(id) => [1, id],
+            Owner::Catalog => [2, 0],
+        };
+        owner.into_iter().for_each(|number| put_u64(&mut out, number.into()));
+        put_bytes(&mut out, &self.keys.range.end);
+        for text in self.keys.values.iter().flat_map(|(name, value)| [name, value]) {
+            put_bytes(&mut out, text.as_bytes());
+        }
+        (Space::Detached.key(&self.keys.range.start), out.into())
+    }
+
+    fn decode((start, row): (Bytes, Bytes)) -> Result<Record, DecodeError> {
+        let r = &mut Reader::new(row);
+        let since = r.ts()?;
+        let owner = match [r.u32()?, r.u32()?] {
+            [0, _] => Owner::Table,
+            [1, id] => Owner::Index(id),
+            [2, _] => Owner::Catalog,
+            _ => return Err(DecodeError::Invalid("owner of detached keys")),
+        };
+        let range = KeyRange::new(start.to_vec(), r.key()?);
+        let mut values = Vec::new();
+        while r.remaining() > 0 {
+            values.push((state::text(r)?, state::text(r)?));
+        }
+        Ok(Record { since, owner, keys: Detached { range, values } })
+    }
+
+    fn table_id(&self) -> u32 {
+        keyspace::table_of(&self.keys.range.start).unwrap_or(0)
+    }
+
+    /// Has the catalog its keys?
+    fn is_in(&self, root: &CatalogSnapshot) -> bool {
+        table_of(root, &self.keys.range.start).is_some_and(|table| match self.owner {
+            Owner::Index(id) => table.indexes.iter().any(|index| index.id == id),
+            Owner::Table | Owner::Catalog => true,
+        })
+    }
+}
+
+/// All records. `is_exact`: the gateway's catalog is then brought up to date, because a record goes when the
+/// newest catalog has its keys.
+pub(crate) async fn read(db: &Database, is_exact: bool) -> Result<Vec<Record>, Error> {
+    let rows = Space::Detached.rows(&**db.store(), &[]).await?;
+    if is_exact {
+        catch_up(db).await?;
+    }
+    Ok(rows.into_iter().map(Record::decode).collect::<Result<_, _>>()?)
+}
+
+async fn catch_up(db: &Database) -> Result<(), Error> {
+    let version = store::newest_version(db.store()).await?;
+    if db.catalog().current().version < version {
+        db.catalog().expect_version(version);
+    }
+    db.settle().await
+}
+
+/// Adds the records that count to the policy of a catalog.
+pub(crate) fn add_to(policy: Policy, root: &CatalogSnapshot, mut records: Vec<Record>) -> Policy {
+    records.sort_by_key(|record| record.since);
+    let mut all = Vec::new();
+    for record in records {
+        if record.owner == Owner::Catalog {
+            let free = policy.zones_in(&record.keys.range).filter(|(_, zone)| !zone.is_strict());
+            all.extend(free.map(|(range, _)| Detached { range, values: record.keys.values.clone() }));
+        } else if !record.is_in(root) {
+            all.push(record.keys);
+        }
+    }
+    policy.with_detached(&all)
+}
+
+impl Database {
+    /// Writes the records of the pinned tables and indexes that a transaction drops, given by their table ids
+    /// and index ids in the root catalog before it.
+    pub fn keep_zones(
+        &self,
+        txn: &mut dyn KvTxn,
+        before: &CatalogSnapshot,
+        dropped: impl Iterator<Item = (u32, Option<u32>)>,
+    ) -> Result<(), Error> {
+        let mut dropped = dropped.filter(|(id, _)| !keyspace::TEMPORARY_TABLES.contains(id)).peekable();
+        let is_needed = dropped.peek().is_some() && !bank::has("dropped-storage-loses-its-zone");
+        let Some(coverage) = is_needed.then(|| self.coverage(before)).flatten() else { return Ok(()) };
+        let policy = self.policy();
+        for (table_id, index) in dropped {
+            let prefix =
+                index.map_or(keyspace::table_prefix(table_id), |id| keyspace::index_prefix(table_id, id));
+            if table_of(before, &prefix).is_none() {
+                continue;
+            }
+            let all = coverage.divide(&KeyRange::prefix(&prefix));
+            for keys in all.into_iter().filter(|keys| policy.zone_with(&keys.values).is_strict()) {
+                let owner = index.map_or(Owner::Table, Owner::Index);
+                let (key, row) = Record { since: self.store().now(), owner, keys }.row();
+                txn.put(key, Some(row)).map_err(kv_error)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The background task that removes records. It ends with the database.
+pub(crate) fn sweeper(db: &Arc<Database>) -> BoxFuture<'static, ()> {
+    let weak = Arc::downgrade(db);
+    db.jobs().repeat(SWEEPS, move || weak.upgrade().map(poll))
+}
+
+/// One turn of the task that removes records of detached keys. True: some are too young yet.
+pub fn poll(db: Arc<Database>) -> BoxFuture<'static, Result<bool, Error>> {
+    Box::pin(sweep(db))
+}
+
+async fn sweep(db: Arc<Database>) -> Result<bool, Error> {
+    if db.strict_settings().is_none() {
+        return Ok(false);
+    }
+    let (store, all) = (&**db.store(), read(&db, false).await?);
+    let is_old = |record: &Record| record.since.plus_micros(AGE_MIN.as_micros() as u64) < store.now();
+    let (mut old, young): (Vec<_>, Vec<_>) = all.into_iter().partition(is_old);
+    if !old.is_empty() {
+        // In this order, in which a dropped table passes through them.
+        let mut listed = BTreeSet::from_iter(Dropped::all(store).await?.iter().map(|table| table.table_id));
+        for (name, _) in Space::Dropped.rows(store, &[]).await? {
+            listed.insert(retention::retired(&name)?.1);
+        }
+        old.retain(|record| !listed.contains(&record.table_id()));
+    }
+    if old.is_empty() {
+        return Ok(!young.is_empty());
+    }
+    // A writer that is not among these has committed by the time that the catalog is read, or writes no more.
+    let reserved = BTreeSet::from_iter(sessions::tell_all::<u32>(&db, &Request::Reservations).await?);
+    let of_jobs = db.jobs().table_ids().await?;
+    catch_up(&db).await?;
+    for record in old {
+        let (id, (key, row)) = (record.table_id(), record.row());
+        let is_written = reserved.contains(&id) || of_jobs.iter().any(|ids| ids.contains(&id));
+        if !is_written
+            && (record.is_in(&db.catalog().current()) || first_key(store, record.keys.range).await?.is_none())
+        {
+            state::update(store, &key, |now| Ok(now.filter(|now| *now != row))).await?;
+        }
+    }
+    Ok(!young.is_empty())
+}
