@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use isochrone_base::{NodeId, ShardId};
 
 use crate::memory::FAIR_HEAT;
-use crate::{Node, Shard, Survey};
+use crate::{Health, Node, Shard, Survey};
 
 /// So many requests a second weigh as much as leading an idle shard.
 const LOAD_PER_SHARD: u64 = 500;
@@ -40,6 +40,7 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
         (shard.at.ranges.start().is_empty(), Reverse((weight(survey, shard, *leader), shard.at.shard)))
     });
     let may_balance = !survey.is_regrouping && !survey.nodes.values().any(|node| node.is_delayed);
+    let has_silent = survey.nodes.values().any(|node| node.health == Health::Suspect);
     let mut given: BTreeMap<NodeId, usize> = BTreeMap::new();
     let mut transfers = Vec::new();
     for (shard, from) in free {
@@ -57,7 +58,9 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
         let given = given.entry(from).or_default();
         // Heat is sampled, so a small gain may be none (PL3).
         let margin = if shard.heat > 0 { FAIR_HEAT / 8 } else { 0 };
-        let balances = may_balance && with_it(to) + margin < weights[&from];
+        // A new leader asks all regions for locks. A failure elsewhere must not pause pinned work (RL1).
+        let stays = has_silent && survey.policy.zone(shard.at.ranges.start()).is_pinned();
+        let balances = may_balance && !stays && with_it(to) + margin < weights[&from];
         if *given < TRANSFERS_PER_NODE && (rank(to) < rank(from) || (rank(to) == rank(from) && balances)) {
             *given += 1;
             weights.insert(from, weights[&from] - weight(survey, shard, from));
