@@ -31,7 +31,10 @@ pub(crate) fn check_empty(catalog: &CatalogSnapshot, name: &str) -> Result<(), E
         || !catalog.schemas().eq(new.schemas())
         || !catalog.extensions().eq(new.extensions())
         || !catalog.publications.is_empty()
-        || catalog.objects.all().any(|object| object.oid != DEFAULT_OID)
+        || catalog
+            .objects
+            .all()
+            .any(|object| ![DEFAULT_OID, isochrone_catalog::regions::REGIONS_OID].contains(&object.oid))
     {
         return Err(not_empty(name));
     }

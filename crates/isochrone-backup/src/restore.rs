@@ -10,6 +10,7 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::grants::Grants;
 use isochrone_catalog::large_objects::LargeObjects;
+use isochrone_catalog::regions::REGIONS_OID;
 use isochrone_catalog::roles::Roles;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -309,8 +310,20 @@ impl Attempt {
         let database = zones_of.or(target).unwrap_or(0);
         let own_ids = || catalog.tables().map(|table| table.table_id).filter(|id| *id != 0);
         let (mut declared, mut others) = (Declared::default(), Vec::from_iter(large_objects));
-        if is_whole || zones_of.is_some() {
-            let mut placed = catalog.clone();
+        let mut placed = catalog.clone();
+        // The regions of the target place the rows.
+        if let Some(own) = target.map(|oid| now.catalog_of(oid)).filter(|own| own.regions().is_some()) {
+            if is_whole && catalog.regions().zip(own.regions()).is_some_and(|(old, new)| !old.is_like(new)) {
+                let message = format!("database \"{name}\" has other regions than its backup");
+                return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Restore it into a database without regions, or restore its tables."));
+            }
+            placed.objects.put(REGIONS_OID, own.objects.get(REGIONS_OID).cloned());
+        }
+        if placed.regions().is_some() {
+            self.db.expect_regions().await?;
+        }
+        if is_whole || zones_of.is_some() || placed.regions().is_some() {
             placed.database = database;
             declared = self.db.declare(&placed, own_ids());
         } else {

@@ -360,6 +360,7 @@ fn get_table(r: &mut Reader) -> Result<TableDescriptor, Error> {
         triggers: Default::default(),
         row_security: Default::default(),
         inheritance: Default::default(),
+        locality: Default::default(),
         parameters: Vec::new(),
     })
 }

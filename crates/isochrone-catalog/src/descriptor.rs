@@ -8,6 +8,7 @@
 
 mod inheritance;
 mod layout;
+mod locality;
 mod method;
 mod not_null;
 mod partition;
@@ -29,6 +30,7 @@ use crate::routines::Triggers;
 pub use inheritance::{
     Inheritance, PartitionBound, PartitionKey, PartitionKeyPart, PartitionStrategy, RangeValue,
 };
+pub use locality::{REGION_COLUMN, TableLocality, key_in_region};
 pub use method::AccessMethod;
 pub use not_null::NotNullConstraint;
 pub use partition::{Partition, Partitions};
@@ -64,7 +66,7 @@ pub struct ColumnDescriptor {
     pub missing: Option<Datum>,
     /// Its type was changed without a rewrite, so rows may hold values of the earlier one.
     pub is_relabeled: bool,
-    /// Not shown by `*` and not insertable (the row id).
+    /// Not shown by `*`: the row id, which is not insertable either, and [`REGION_COLUMN`].
     pub hidden: bool,
     /// GENERATED.
     pub generated: Generated,
@@ -212,6 +214,8 @@ pub struct IndexDescriptor {
     pub statistics: BTreeMap<usize, u32>,
     /// PARTITION BY.
     pub partitions: Partitions,
+    /// Its table is regional by row, so its first key is the region column, which was not declared.
+    pub by_region: bool,
     /// COMMENT ON INDEX.
     pub comment: Option<String>,
     /// COMMENT ON CONSTRAINT.
@@ -421,6 +425,8 @@ pub struct TableDescriptor {
     pub row_security: RowSecurity,
     /// Its parents, its partition key and its bound.
     pub inheritance: Inheritance,
+    /// LOCALITY.
+    pub locality: TableLocality,
 }
 
 impl TableDescriptor {

@@ -35,6 +35,7 @@ pub mod origin;
 pub mod past_checks;
 pub mod permissions;
 pub mod publication;
+pub mod regions;
 pub mod registry;
 pub mod relation;
 pub mod roles;

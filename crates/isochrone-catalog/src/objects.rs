@@ -48,6 +48,8 @@ pub enum Definition {
     ConsumerGroup,
     /// A transactional id that is registered.
     TransactionalId,
+    /// The regions of the database.
+    Regions(crate::regions::Regions),
 }
 
 /// An operator. Other objects are given by their oids, where 0 is none.
@@ -109,6 +111,7 @@ impl Definition {
             Definition::Statistics(_) => ObjectKind::Statistics,
             Definition::ConsumerGroup => ObjectKind::ConsumerGroup,
             Definition::TransactionalId => ObjectKind::TransactionalId,
+            Definition::Regions(_) => ObjectKind::Database,
         }
     }
 
@@ -117,7 +120,7 @@ impl Definition {
         let own = match self {
             Definition::Operator(operator) => vec![Address::of(operator.function)],
             Definition::Cast(Cast { method: CastMethod::Function(oid), .. }) => vec![Address::of(*oid)],
-            Definition::Cast(_) => Vec::new(),
+            Definition::Cast(_) | Definition::Regions(_) => Vec::new(),
             Definition::Statistics(statistics) => statistics.uses(),
             // The extension's template goes when its dictionary does.
             Definition::Dictionary(d) => {
@@ -150,7 +153,7 @@ impl Definition {
             ObjectKind::Collation => oids::PG_COLLATION,
             ObjectKind::TextSearchDictionary => oids::PG_TS_DICT,
             ObjectKind::TextSearchConfiguration => oids::PG_TS_CONFIG,
-            ObjectKind::ConsumerGroup | ObjectKind::TransactionalId => 0,
+            ObjectKind::ConsumerGroup | ObjectKind::TransactionalId | ObjectKind::Database => 0,
             _ => oids::PG_STATISTIC_EXT,
         }
     }

@@ -191,6 +191,9 @@ impl RowCodec {
                 return Err(refused(&self.table, column, what));
             }
         }
+        if self.table.is_by_row() {
+            self.table.check_region(row)?;
+        }
         Ok(self.encode(row, stamp))
     }
 
@@ -246,7 +249,8 @@ pub fn unique_violation(
         let expression = index.expression(n).map(|(text, _)| crate::bound::sql_of(text));
         expression.or(table.column(index.columns[n].0).map(|c| c.name.as_str()))
     };
-    let names: Vec<&str> = (0..index.columns.len()).filter_map(name).collect();
+    let first = usize::from(index.by_region);
+    let (names, values) = (Vec::from_iter((first..index.columns.len()).filter_map(name)), values.skip(first));
     let values: Vec<String> =
         values.map(|(v, ty)| if v.is_null() { "null".into() } else { to_text(&v, &ty, settings) }).collect();
     let (message, verb) = if creating {

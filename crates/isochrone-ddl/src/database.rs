@@ -28,7 +28,7 @@ use isochrone_types::{Error, SqlState};
 
 use crate::access;
 use crate::collation;
-use crate::{Action, DdlContext};
+use crate::{Action, DdlContext, regions};
 
 /// A client that has just left may still have its session: so often, and so far apart, sessions are looked for.
 const LEAVING: (u32, Duration) = (50, Duration::from_millis(20));
@@ -50,6 +50,7 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, name: &str, action: &DatabaseA
         DatabaseAction::Options(_) => Err(Error::unsupported("changing the options of a database")),
         DatabaseAction::Setting(change) => access::set_default(ctx, PUBLIC, named(ctx, name)?, change).await,
         DatabaseAction::RefreshCollation => collation::database::refresh(ctx, named(ctx, name)?),
+        DatabaseAction::Regions(change) => regions::alter(ctx, named(ctx, name)?, change).await,
         DatabaseAction::Drop { if_exists, force } => {
             let Some(oid) = find(ctx, name) else { return ctx.skip_if(*if_exists, missing(name)) };
             check_made(ctx, oid, name, "drop")?;
@@ -84,6 +85,7 @@ fn check_option(option: &DatabaseOption) -> Result<(), Error> {
         )
         | ("builtin_locale" | "icu_rules", _)
         | ("strategy" | "tablespace" | "is_template" | "oid", _) => Ok(()),
+        (name, _) if regions::OPTIONS.contains(&name) => Ok(()),
         (name, _) => Err(Error::syntax(format!("option \"{name}\" not recognized"))),
     }
 }
@@ -121,7 +123,8 @@ async fn create(ctx: &mut DdlContext<'_>, name: &str, options: &[DatabaseOption]
         ctx.database.oid = own;
         copied?;
     }
-    collation::database::set_locale(ctx, oid, options)
+    collation::database::set_locale(ctx, oid, options)?;
+    regions::create(ctx, oid, options).await
 }
 
 pub(crate) async fn rename(ctx: &mut DdlContext<'_>, name: &str, to: &str) -> Result<(), Error> {
@@ -249,6 +252,7 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
     if from.exist(ctx.txn).await? {
         ctx.reserve(to.table_id());
         ctx.state.on_rollback.push(Action::ClearTable(to.table_id()));
+        ctx.state.declared.extend(ctx.db.declare_in_database(source.database, to.table_id()));
         copy_rows(ctx, from.table_id(), to.table_id()).await?;
     }
     let prefix = store::descriptors_of(target).start;

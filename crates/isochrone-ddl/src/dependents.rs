@@ -119,7 +119,7 @@ async fn drop_key_users(ctx: &mut DdlContext<'_>, before: &Names, cascade: bool)
         let [Some(old), Some(new)] = [&before.snapshot, &catalog].map(|c| c.table_by_oid(oid)) else {
             continue;
         };
-        if old.table.primary.columns == new.table.primary.columns {
+        if old.table.primary.declared_columns() == new.table.primary.declared_columns() {
             continue;
         }
         let needs_key = |d: &Definition| {

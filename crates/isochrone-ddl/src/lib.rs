@@ -35,6 +35,7 @@ mod extension;
 mod hierarchy;
 pub mod indexes;
 mod objects;
+pub mod regions;
 mod relation;
 pub mod routine;
 mod schema;
@@ -331,6 +332,7 @@ impl DdlContext<'_> {
         self.require_types(&table)?;
         tables::not_null::settle_names(self, &mut table)?;
         self.fit_table(&mut table)?;
+        tables::locality::settle(self, &mut table)?;
         temporary::check_uses(self, &table)?;
         hierarchy::rules::forget_dropped(&mut table);
         table.version += 1;
@@ -402,6 +404,9 @@ impl DdlContext<'_> {
     }
 
     pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
+        if let Ok(table) = self.table(oid) {
+            tables::locality::warn_of_journals(self, &table);
+        }
         self.edit_temporary(|schema| _ = schema.on_commit.remove(&oid));
         self.remove_row(oid, |c| c.remove_table(oid))
     }

@@ -427,7 +427,7 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, new: &TableDescriptor) -> Resul
             .with_detail(format!("{} depends on {what}", described(ctx, view))),
         });
     }
-    if old.primary.columns != new.primary.columns
+    if old.primary.declared_columns() != new.primary.declared_columns()
         && let Some(view) = dependents(ctx, old.oid, |s| s.needs_key).pop()
     {
         return Err(depended_on(ctx, &format!("constraint {}", old.primary.name), view));

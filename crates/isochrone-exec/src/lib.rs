@@ -109,6 +109,8 @@ pub(crate) struct State {
     memory: Account,
     stats: Option<Vec<NodeStats>>,
     noted: constraints::cascade::Noted,
+    /// Keys of rows that are about to be written, which are pinned as absent in all other regions (UK3).
+    free_elsewhere: rustc_hash::FxHashSet<isochrone_base::Key>,
     /// Only a statement with triggers has one, or a step of a COPY.
     queue: Option<Box<triggers::queue::Queue>>,
     copy_step: Option<CopyStep>,
@@ -136,6 +138,7 @@ impl State {
             memo: operators::memo::Memo::default(),
             work_tables: FxHashMap::default(),
             lasting: 0,
+            free_elsewhere: Default::default(),
             changes: None,
             memory,
             stats: None,

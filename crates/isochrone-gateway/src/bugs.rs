@@ -41,6 +41,7 @@ isochrone_base::bugs! {
     "dropped-storage-loses-its-zone" [SIM94]
         "the pinned partitions of a truncated table are moved like any keys";
     "copy-forgets-its-zones" [SIM94] "the copy of a pinned database is not pinned";
+    "regions-leave-no-zone" [SIM94] "nodes take a policy without the localities of tables for complete";
     "slot-ignores-open-writers" [SIM45] "a slot begins before a transaction that has no journal";
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";
     "slot-begins-during-a-leap" [SIM45] "a slot's journals begin only after a leap of the clock";

@@ -34,7 +34,7 @@ pub mod messages;
 pub mod new_labels;
 pub mod notify;
 pub mod past;
-mod placement;
+pub mod placement;
 pub mod residency;
 mod schema;
 pub mod secret;

@@ -1,5 +1,7 @@
 //! What placement needs of the catalog: the keys of the objects that its rules name, and the columns in keys.
 
+pub mod localities;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
@@ -74,6 +76,9 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>
             ids.map(|(table, index)| KeyRange::prefix(&keyspace::index_prefix(table, index))).collect()
         }
         Target::Partition(of, partition) => stored(of).map_or_else(Vec::new, |table| {
+            if table.is_by_row() {
+                return localities::region_spans(table, partition);
+            }
             let prefix = |index| keyspace::index_prefix(table.table_id, index);
             table
                 .named_indexes()
@@ -129,6 +134,7 @@ impl<'a> MovableKeys<'a> {
 /// what lies behind the tables no longer counts as the last table's, because its keys would follow each new
 /// table to its region. A database then gets its own large objects.
 pub(crate) fn zones(root: &CatalogSnapshot, dropped: &[Dropped], settings: Settings) -> (Settings, Spans) {
+    let settings = localities::imply(root, settings);
     let mut all = spans(root, dropped, settings.zones());
     if !settings.has_strict() {
         return (settings, all);

@@ -39,7 +39,7 @@ pub use sort::by_key::{Sorted, Sorter};
 pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow};
 pub use store::{Backfill, Gateway, KvStore, TemporaryRows, Told};
 pub use temp::{Extent, TempFile, TempSpace, damaged};
-pub use txn::{Claim, Get, KvTxn, Savepoint, StatementSnapshot, Write};
+pub use txn::{Claim, Get, KvTxn, Probed, Savepoint, StatementSnapshot, Write};
 
 /// A boxed future, as trait objects need it. Ready at once when nothing has to be waited for.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -49,6 +49,19 @@ pub enum Claim {
     },
 }
 
+/// What [`KvTxn::probe`] finds of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Probed {
+    /// It had no value at this timestamp, and no other transaction had claimed it.
+    Absent(Timestamp),
+    /// This transaction has deleted it.
+    Freed,
+    /// It has a value.
+    Present,
+    /// Another transaction may be writing it.
+    Locked,
+}
+
 /// What [`KvTxn::write`] buffers for a key. A value of `None` deletes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Write {
@@ -159,6 +172,12 @@ pub trait KvTxn: Send {
     /// Claims a unique key in order to insert it. It waits for who inserts, updates or deletes the key.
     /// Several claims are announced with [`Lock::Delete`].
     fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>>;
+    /// Looks at the present state of all these keys at once. It waits for no lock and leaves none, and
+    /// nothing is validated for it.
+    fn probe<'a>(&'a mut self, keys: &'a [Key]) -> BoxFuture<'a, Result<Vec<Probed>, Error>>;
+    /// Keeps the keys of its reads and pins out of all logs. COMMIT validates them by requests of their own,
+    /// also in the shards that it writes to.
+    fn validate_apart(&mut self);
     /// Takes a row's lock without reading the row. It orders who waits for whom; nothing is validated for it.
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>>;
     /// The same for a caller that does not depend on the wait, so that the request may be postponed.

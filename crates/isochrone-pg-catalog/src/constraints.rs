@@ -116,7 +116,7 @@ impl Constraint<'_> {
     /// Ids of its columns in its own table.
     pub fn columns(&self, view: &dyn CatalogView) -> Vec<u32> {
         match self.kind {
-            Kind::Key(index) => index.columns.iter().map(|c| c.0).collect(),
+            Kind::Key(index) => index.declared_columns().iter().map(|c| c.0).collect(),
             Kind::Foreign(key) => key.columns.iter().map(|c| c.0).collect(),
             Kind::NotNull(column) => vec![column.id],
             Kind::Check(_, check) => {

@@ -253,6 +253,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             &[Oid, Int4, Bool],
             Box::new(move |view, a, _| {
                 let (table, index) = view.snapshot().index_by_oid(oid(&a[0]))?;
+                let index = &*index.declared();
                 Some(match a.get(1).map_or(0, oid) {
                     0 => index_definition(view, table, index, pretty(a)),
                     n => index_column(view, table, index, n as usize - 1, pretty(a)),

@@ -95,6 +95,7 @@ fn of_table(s: &Source, table: &Arc<TableDescriptor>) -> BTreeSet<(Address, Addr
         out.extend(named(text, c.ty).map(|on| (this, on, "n")));
     }
     for i in table.indexes.iter().filter(|i| !i.constraint) {
+        let i = &*i.declared();
         out.extend(
             i.keys
                 .values()

@@ -129,6 +129,7 @@ fn describe(
 fn column_property(names: &Names, a: &[Datum]) -> Option<bool> {
     let ((_, index), n) = (names.snapshot.index_by_oid(oid(&a[0]))?, (oid(&a[1]) as usize).checked_sub(1)?);
     let property = a[2].as_str()?.to_ascii_lowercase();
+    let index = &*index.declared();
     index.column_ids().nth(n)?;
     let Some(&(_, descending)) = index.columns.get(n) else {
         return match &*property {

@@ -95,8 +95,14 @@ pub(crate) fn pg_class(s: &Source) -> Rows {
         out.push(table_class(s, table));
         for i in table.named_indexes() {
             let kind = if table.is_partitioned() { "I" } else { "i" };
-            let mut row =
-                class(s, index_oid(table.oid, i.id), &table.schema, &i.name, kind, i.column_ids().count());
+            let mut row = class(
+                s,
+                index_oid(table.oid, i.id),
+                &table.schema,
+                &i.name,
+                kind,
+                i.declared().column_ids().count(),
+            );
             set!(s, row; relispartition: table.inheritance.indexes.contains_key(&i.id),
                 relhassubclass: s.names.snapshot.children(table.oid).any(|c| c.index_attached_to(i.id).is_some()));
             set!(s, row; relam: i.method.oid(), reloptions: options(&i.parameters),
@@ -207,7 +213,8 @@ pub(crate) fn pg_attribute(s: &Source) -> Rows {
     for table in s.tables() {
         out.extend((1..=last_attnum(table)).map(|id| table_attribute(s, table, id)));
         for i in table.named_indexes() {
-            let mut taken = Vec::new();
+            let (declared, mut taken) = (i.declared(), Vec::new());
+            let i = &*declared;
             for (n, id) in i.column_ids().enumerate() {
                 let mut row = |name: &str, ty| {
                     let name = &distinct_name(name, &mut taken);
@@ -266,5 +273,5 @@ pub(crate) fn pg_index(s: &Source) -> Rows {
             indexprs: i.column_ids().any(|id| id == 0).then(|| node("KEYS", table.oid, i.id)),
             indpred: i.predicate.as_ref().map(|_| node("PREDICATE", table.oid, i.id)))
     };
-    Ok(s.tables().flat_map(|table| table.named_indexes().map(|i| row(table, i))).collect())
+    Ok(s.tables().flat_map(|table| table.named_indexes().map(|i| row(table, &i.declared()))).collect())
 }

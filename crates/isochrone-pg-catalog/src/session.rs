@@ -113,6 +113,12 @@ pub(crate) fn find(name: &str, n: usize, names: &Names, shared: &Arc<SessionShar
             };
             found(vec![], ty, true, true, Arc::new(call))
         }
+        ("gateway_region", 0) => {
+            let call = move |_: &[Datum], _: &EvalContext| {
+                Ok(isochrone_catalog::regions::gateway_region(&**db.store()).map_or(Datum::Null, Datum::from))
+            };
+            found(vec![], Type::Text, true, true, Arc::new(call))
+        }
         ("system_user", 0) => {
             let call = move |_: &[Datum], _: &EvalContext| {
                 Ok(shared.identity.get().map_or(Datum::Null, |identity| identity.as_str().into()))

@@ -117,7 +117,7 @@ pub(crate) fn find(name: &str, n: usize, names: &Names) -> Option<Found> {
         }
         ("index_position", 2) => simple(&[Oid, Int2], Int4, move |a, _| {
             let (_, index) = names.snapshot.index_by_oid(oid(&a[0]))?;
-            Some(index.column_ids().position(|id| id == oid(&a[1]))? as i32 + 1)
+            Some(index.declared().column_ids().position(|id| id == oid(&a[1]))? as i32 + 1)
         }),
         ("identity_sequence", 2) => simple(&[Oid, Int2], Oid, move |a, _| {
             let table = &names.snapshot.table_by_oid(oid(&a[0]))?.table;

@@ -40,7 +40,9 @@ pub use allocator::{Merge, Plan, explain, first_voters, plan};
 pub use halving::{Halving, Halvings};
 pub use locality::{Constraints, Locality, Residency};
 pub use memory::Memory;
-pub use policy::{CLUSTER_SETTINGS, Intent, Policy, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone};
+pub use policy::{
+    CLUSTER_SETTINGS, Intent, Policy, STRICT, Settings, Spans, TableRef, Target, ZONE_SETTINGS, Zone,
+};
 pub use regroup::{SplitReason, explain_traffic};
 pub use residency::{Coverage, Detached, Misplaced, Obstacle};
 pub use status::{Status, Unavailable};

@@ -54,7 +54,7 @@ const REPLICAS_MAX: u64 = 32;
 const INTENT: &str = "intent";
 const LOCALITY: &str = "locality";
 /// Marks the constraints of its target as strict. Settings are applied in the order of their names.
-const STRICT: &str = "constraints_are_strict";
+pub const STRICT: &str = "constraints_are_strict";
 /// In encoded settings, the database of a table for which none is given: the cluster's first.
 const DEFAULT_DATABASE: u32 = 5;
 
@@ -134,9 +134,9 @@ pub enum Intent {
     Removed,
 }
 
-/// Values by target and name.
+/// Values by target and name, and which of them are only implied.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Settings(BTreeMap<(Target, String), String>);
+pub struct Settings(BTreeMap<(Target, String), String>, BTreeSet<(Target, String)>);
 
 impl Settings {
     /// Sets a value; `None` goes back to the inherited one.
@@ -181,6 +181,21 @@ impl Settings {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Adds a value that follows from the catalog, unless one was set on this very target.
+    pub fn imply(&mut self, target: Target, name: &str, value: String) {
+        let key = (target, name.to_string());
+        if !self.0.contains_key(&key) {
+            self.1.insert(key.clone());
+            self.0.insert(key, value);
+        }
+    }
+
+    /// The values that were set.
+    pub fn without_implied(&self) -> Settings {
+        let set = self.0.iter().filter(|(key, _)| !self.1.contains(*key));
+        Settings(set.map(|(key, value)| (key.clone(), value.clone())).collect(), BTreeSet::new())
     }
 
     /// A value that was set on this very target.
@@ -233,7 +248,7 @@ impl Settings {
 
     /// Takes those of `defaults` that are not set here.
     pub fn or(self, defaults: &Settings) -> Settings {
-        Settings(defaults.0.clone().into_iter().chain(self.0).collect())
+        Settings(defaults.0.clone().into_iter().chain(self.0).collect(), self.1)
     }
 
     /// Makes the constraints that a target has now strict. Those set before cluster version 4 are
@@ -322,7 +337,7 @@ impl Settings {
             let mut text = || String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text"));
             all.insert((target, text()?), text()?);
         }
-        Ok(Settings(all))
+        Ok(Settings(all, BTreeSet::new()))
     }
 }
 

@@ -347,6 +347,14 @@ impl Printer<'_> {
         if let Some(nearest) = &scan.nearest {
             step.detail("Order By", Value::Text(text(&nearest.distance)));
         }
+        if scan.regions().next().is_some() {
+            let regions = match scan.near_region() {
+                Some(_) => "the gateway's first, then all others",
+                None if scan.asks_all_regions() => "all",
+                None => "one, computed from the condition",
+            };
+            step.detail("Regions", Value::Text(regions.to_owned()));
+        }
         if scan.skips {
             step.detail("Skipped Columns", Value::Count(1));
         }

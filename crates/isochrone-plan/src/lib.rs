@@ -27,6 +27,7 @@ pub mod hierarchy;
 pub mod index_codec;
 pub mod node;
 pub mod physical;
+pub mod regions;
 pub mod rel;
 mod rules;
 pub mod scalar;

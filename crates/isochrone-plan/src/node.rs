@@ -19,6 +19,7 @@ use crate::LockPlan;
 use crate::costs::cost::Cost;
 use crate::expr::{ColId, Comparison, Expr, SubKind};
 use crate::physical::window::Window;
+use crate::regions::RegionPart;
 use crate::rel::{GroupingSet, JoinKind, SetCall, SetOpKind};
 use crate::scalar::branches::Branching;
 use crate::table::TableReader;
@@ -71,6 +72,8 @@ pub enum KeyPart {
     Many(Vec<Expr>),
     /// Equal to an element of this array.
     Array(Expr),
+    /// The region that leads each key of a table that is regional by row.
+    Region(Box<RegionPart>),
 }
 
 /// A limit on the values of a key column. NULL meets none, and a NULL limit leaves no value.
@@ -560,12 +563,40 @@ impl Scan {
         self.index == 0 && self.spans.is_empty() && !self.reverse && !self.is_ordered
     }
 
+    /// How its spans choose their regions, where no condition names them.
+    pub fn regions(&self) -> impl Iterator<Item = &RegionPart> {
+        self.spans.iter().filter_map(|span| match span.parts.first()? {
+            KeyPart::Region(region) => Some(&**region),
+            _ => None,
+        })
+    }
+
+    /// Does it look for its keys in all regions?
+    pub fn asks_all_regions(&self) -> bool {
+        self.regions().any(|region| matches!(region, RegionPart::Any(_)))
+    }
+
+    /// The region that it asks before the others, in key encoding.
+    #[inline]
+    pub fn near_region(&self) -> Option<&[u8]> {
+        if !self.table.is_by_row() || !self.point {
+            return None;
+        }
+        self.regions()
+            .find_map(|region| if let RegionPart::Any(near) = region { near.as_deref() } else { None })
+    }
+
     /// Visits its expressions.
     pub fn visit(&self, f: &mut dyn FnMut(&Expr)) {
         for part in self.spans.iter().flat_map(|span| &span.parts) {
             match part {
                 KeyPart::One(e) | KeyPart::Same(e) | KeyPart::Array(e) => f(e),
                 KeyPart::Many(list) => list.iter().for_each(&mut *f),
+                KeyPart::Region(region) => {
+                    if let RegionPart::Computed(_, inputs) = &**region {
+                        inputs.iter().for_each(|(_, e)| f(e));
+                    }
+                }
             }
         }
         for bound in self.spans.iter().flat_map(|span| &span.bounds) {

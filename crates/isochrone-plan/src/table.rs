@@ -226,6 +226,10 @@ pub struct TableWriter {
     pub rows: RowCodec,
     /// Its secondary indexes, in order.
     pub indexes: Vec<IndexCodec>,
+    /// See [`crate::regions::spread_keys`].
+    pub spread_keys: Vec<usize>,
+    /// Those of them in which the new rows of the statement have random keys, which need no check.
+    pub random_keys: Vec<usize>,
     /// Its exclusion constraints.
     pub exclusions: Vec<Arc<Exclusion>>,
     /// The position of the stamp, if the statement reads `xmin`.
@@ -254,6 +258,7 @@ pub struct TableWriter {
 impl TableWriter {
     /// For a table. The planner adds its foreign keys.
     pub fn new(table: &Arc<TableDescriptor>, catalog: &dyn CatalogView) -> Result<TableWriter, Error> {
+        crate::regions::check_unmoved(table, catalog)?;
         let (mut generated, mut virtuals) = (Vec::new(), Vec::new());
         for (at, column) in table.columns.iter().enumerate() {
             if let Some(text) = column.default.as_ref().filter(|_| column.is_generated()) {
@@ -268,6 +273,8 @@ impl TableWriter {
             indexes: (0..table.indexes.len())
                 .map(|at| IndexCodec::new(table, at, catalog))
                 .collect::<Result<_, _>>()?,
+            spread_keys: crate::regions::spread_keys(table, catalog),
+            random_keys: Vec::new(),
             exclusions: Exclusion::all(table, catalog)?,
             stamp: isochrone_catalog::stamp::position(table),
             row_id: table.columns.iter().position(|column| column.hidden && column.name == ROW_ID),

@@ -186,6 +186,8 @@ pub(crate) struct Request {
     pub special: Option<Mode>,
     /// Rows that must only stay (X11). They are not in `validate`.
     pub key_shared: Vec<ReadSpan>,
+    /// No piece may carry a part of V.
+    pub validates_apart: bool,
     /// The reads by column (CM8). They are not in `validate` either.
     pub columns: Option<Box<Comparison>>,
     /// The level, if CM7 applies.
@@ -213,6 +215,7 @@ impl Request {
             contended: None,
             special: backfill.map(|_| Mode::Backfill),
             key_shared: Vec::new(),
+            validates_apart: false,
             columns: None,
             retried_at: None,
         }
@@ -373,8 +376,11 @@ async fn attempt(
         );
     }
     let writes = std::mem::take(&mut request.writes);
-    let Plan { mut pieces, elsewhere } =
-        plan(coordinator, txn, candidate, max_ts, writes, validate, request.contended.as_ref());
+    let (mut pieces, elsewhere) = {
+        let plan = plan(coordinator, txn, candidate, max_ts, writes, validate, request.contended.as_ref());
+        let Plan { pieces, elsewhere } = if request.validates_apart { plan.without_reads() } else { plan };
+        (pieces, elsewhere)
+    };
     let result = async {
         // R9.2: nothing has left yet, so a failure is an ABORT at once.
         let validated = coordinator.validate(txn, elsewhere, candidate);

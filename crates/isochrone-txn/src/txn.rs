@@ -59,6 +59,7 @@ mod lost_locks;
 mod older;
 mod partial_rows;
 mod postponed;
+mod probes;
 mod pushdown;
 mod reading;
 mod requests;

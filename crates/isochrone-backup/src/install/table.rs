@@ -100,6 +100,7 @@ impl TableCopy {
             foreign_keys: Vec::new(),
             triggers: Default::default(),
             inheritance: Default::default(),
+            locality: then.snapshot.locality_of(&old),
             ..retyped.clone()
         };
         table.replication.listings.clear();

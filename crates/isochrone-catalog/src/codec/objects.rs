@@ -7,6 +7,7 @@ use super::collations;
 use super::records::{get_choice, get_flags, get_ids, get_list, put_choice, put_flags, put_ids, put_list};
 use super::{VERSION, get_str, get_type, put_str, put_type, text_search};
 use crate::objects::{Cast, Definition, ExtendedStatistics, Operator, SchemaObject};
+use crate::regions::{Region, Regions};
 
 /// The kind of the descriptor.
 pub(super) const OBJECT: u8 = 130;
@@ -18,6 +19,8 @@ const STATISTICS: u8 = 132;
 /// These two need cluster version [`isochrone_base::version::GROUP_GRANTS`].
 const CONSUMER_GROUP: u8 = 133;
 const TRANSACTIONAL_ID: u8 = 134;
+/// It needs cluster version [`isochrone_base::version::REGIONS`].
+const REGIONS: u8 = 170;
 
 /// By their stored numbers.
 const CAST_USES: [CastUse; 3] = [CastUse::Explicit, CastUse::Assignment, CastUse::Implicit];
@@ -37,6 +40,7 @@ pub fn encode_object(object: &SchemaObject) -> Vec<u8> {
         Definition::Statistics(statistics) => put_statistics(&mut out, statistics),
         Definition::ConsumerGroup => out.push(CONSUMER_GROUP),
         Definition::TransactionalId => out.push(TRANSACTIONAL_ID),
+        Definition::Regions(regions) => put_regions(&mut out, regions),
     }
     out
 }
@@ -52,6 +56,7 @@ pub(super) fn get_object(r: &mut Reader) -> Result<SchemaObject, DecodeError> {
         STATISTICS => Definition::Statistics(get_statistics(r)?),
         CONSUMER_GROUP => Definition::ConsumerGroup,
         TRANSACTIONAL_ID => Definition::TransactionalId,
+        REGIONS => Definition::Regions(get_regions(r)?),
         _ => return Err(DecodeError::Invalid("kind of object")),
     };
     Ok(SchemaObject { oid, schema, name, definition })
@@ -121,4 +126,23 @@ fn get_statistics(r: &mut Reader) -> Result<ExtendedStatistics, DecodeError> {
         kinds: get_str(r)?,
         target: get_ids(r)?.pop(),
     })
+}
+
+fn put_regions(out: &mut Vec<u8>, regions: &Regions) {
+    out.push(REGIONS);
+    put_flags(out, [regions.has_default_placement]);
+    out.push(regions.surviving_voters.unwrap_or(0));
+    put_list(out, &regions.list, |out, region| {
+        put_u64(out, region.oid.into());
+        put_str(out, &region.name);
+    });
+}
+
+fn get_regions(r: &mut Reader) -> Result<Regions, DecodeError> {
+    let ([has_default_placement], voters) = (get_flags(r)?, r.u8()?);
+    let list = get_list(r, |r| Ok(Region { oid: r.u32()?, name: get_str(r)? }))?;
+    if list.is_empty() {
+        return Err(DecodeError::Invalid("regions"));
+    }
+    Ok(Regions { list, has_default_placement, surviving_voters: (voters > 0).then_some(voters) })
 }

@@ -9,7 +9,8 @@ use super::collations::{get_collation, get_sort_keys, put_collation, put_sort_ke
 use super::{get_opt_str, get_str, get_type, put_opt_str, put_str, put_type};
 use crate::descriptor::{
     AccessMethod, ForeignKeyDescriptor, Generated, IndexDescriptor, KeyOptions, Partition, Partitions,
-    ReferentialAction, SourceColumn, TableDescriptor, TopicDescriptor, ViewDescriptor, ViewSource,
+    ReferentialAction, SourceColumn, TableDescriptor, TableLocality, TopicDescriptor, ViewDescriptor,
+    ViewSource,
 };
 use crate::former_key::Part;
 
@@ -48,6 +49,8 @@ const FORMER_KEY: u8 = 150;
 /// Since cluster version [`isochrone_base::version::POSTGRES_18`], as the next.
 const NOT_NULL: u8 = 160;
 const WITHOUT_OVERLAPS: u8 = 161;
+/// Since cluster version [`isochrone_base::version::REGIONS`].
+const LOCALITY: u8 = 170;
 
 /// By their stored numbers.
 const GENERATED: [Generated; 5] =
@@ -166,6 +169,15 @@ pub(super) fn put(out: &mut Vec<u8>, table: &TableDescriptor) {
     record(TRIGGERS, 0, &|out| super::routines::put_triggers(out, &table.triggers));
     record(ROW_SECURITY, 0, &|out| super::access::put_row_security(out, &table.row_security));
     record(INHERITANCE, 0, &|out| super::inheritance::put_record(out, &table.inheritance));
+    record(LOCALITY, 0, &|out| match &table.locality {
+        TableLocality::Inherited => {}
+        TableLocality::Region(name) => {
+            out.push(1);
+            put_str(out, name);
+        }
+        TableLocality::Global => out.push(2),
+        TableLocality::ByRow => out.push(3),
+    });
     if let Some(view) = &table.view {
         record(VIEW, 0, &|out| put_view(out, view));
     }
@@ -256,12 +268,30 @@ pub(super) fn get(mut table: TableDescriptor, r: &mut Reader) -> Result<TableDes
             (TRIGGERS, 0) => table.triggers = super::routines::get_triggers(r)?,
             (ROW_SECURITY, 0) => table.row_security = super::access::get_row_security(r)?,
             (INHERITANCE, 0) => table.inheritance = super::inheritance::get_record(r)?,
+            (LOCALITY, 0) => get_locality(r, &mut table)?,
             (TOPIC, 0) => table.topic = Some(get_topic(r)?.into()),
             (VIEW, 0) => table.view = Some(get_view(r)?.into()),
             _ => return Err(misplaced()),
         }
     }
     Ok(table)
+}
+
+fn get_locality(r: &mut Reader, table: &mut TableDescriptor) -> Result<(), DecodeError> {
+    let mut indexes = std::iter::once(&mut table.primary).chain(&mut table.indexes);
+    let lead = |index: &mut IndexDescriptor| {
+        index.by_region = true;
+        index.columns.len() > 1
+    };
+    table.locality = match r.u8()? {
+        1 => TableLocality::Region(get_str(r)?),
+        2 => TableLocality::Global,
+        3 => {
+            indexes.all(lead).then_some(TableLocality::ByRow).ok_or(DecodeError::Invalid("region column"))?
+        }
+        _ => return Err(DecodeError::Invalid("locality")),
+    };
+    Ok(())
 }
 
 fn get_former_part(r: &mut Reader) -> Result<Part, DecodeError> {

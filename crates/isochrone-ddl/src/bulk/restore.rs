@@ -285,6 +285,7 @@ impl Earlier {
             then.parents(old).partition(|parent| revived.contains(&parent.oid));
         if !lost.is_empty() {
             keep_parents(table, &kept);
+            table.locality = then.locality_of(old);
         }
         for parent in lost {
             let action = if parent.is_partitioned() { "ATTACH PARTITION" } else { "INHERIT" };

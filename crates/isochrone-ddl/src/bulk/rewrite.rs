@@ -204,6 +204,9 @@ pub(crate) async fn rewrite_table(
     // Checks that wait hold keys of the old types.
     ctx.state.deferred.refuse("ALTER TABLE", old, true)?;
     if let Some(rehearsal) = &mut ctx.state.rehearsal {
+        if new.is_by_row() {
+            return Err(crate::tables::locality::not_by_row(super::online::NAME));
+        }
         rehearsal.rewritten.insert(old.oid);
         return Ok(0);
     }
@@ -239,6 +242,9 @@ async fn check_constraints(
     table: &Arc<TableDescriptor>,
     only: Option<u32>,
 ) -> Result<(), Error> {
+    if table.is_by_row() {
+        Box::pin(crate::tables::locality::check_unique(ctx, table, only)).await?;
+    }
     let exclusions = Exclusion::all(table, &ctx.query.view(ctx.names()))?;
     for constraint in exclusions.iter().filter(|c| only.is_none_or(|id| id == c.index().id)) {
         let mut reader = Reader::new(ctx, table).await?;

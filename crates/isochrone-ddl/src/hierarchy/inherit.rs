@@ -120,7 +120,11 @@ pub(super) fn check_child(child: &Table, parent: &Table) -> Result<(), Error> {
 pub(super) fn unlink(ctx: &mut DdlContext<'_>, child: &Table, parent: u32) -> Result<(), Error> {
     let catalog = ctx.catalog();
     let others = Vec::from_iter(catalog.parents(child).filter(|other| other.oid != parent));
-    ctx.edit_table(child.oid, |next| keep_parents(next, &others))
+    let locality = catalog.locality_of(child);
+    ctx.edit_table(child.oid, |next| {
+        keep_parents(next, &others);
+        next.locality = locality;
+    })
 }
 
 /// Leaves a child only these of its parents, which must not be all. What none of them has becomes its own.

@@ -112,8 +112,9 @@ pub(crate) async fn add(
 fn add_as(
     ctx: &mut DdlContext<'_>,
     table: &TableDescriptor,
-    index: IndexDescriptor,
+    mut index: IndexDescriptor,
 ) -> Result<(Arc<TableDescriptor>, u32), Error> {
+    crate::tables::locality::fit_index(table, &mut index);
     let (mut next, id) = (table.clone(), index.id);
     next.next_index_id = id + 1;
     next.indexes.push(index);
@@ -161,7 +162,12 @@ pub fn start_index<'a>(
             return Err(Error::unsupported("CREATE INDEX CONCURRENTLY on a partitioned table")
                 .with_hint("Use CREATE INDEX ON ONLY, and attach an index of each partition."));
         }
-        if table.is_some_and(|t| ctx.is_temporary(t.oid) || t.is_partitioned()) {
+        // No batch sees the entries that other regions have (UK3).
+        let spans_regions = create.unique && table.as_ref().is_some_and(|t| t.is_by_row());
+        if spans_regions && create.concurrently {
+            return Err(crate::tables::locality::not_by_row("CREATE UNIQUE INDEX CONCURRENTLY"));
+        }
+        if spans_regions || table.is_some_and(|t| ctx.is_temporary(t.oid) || t.is_partitioned()) {
             return build_at_once(ctx, create).await.map(|_| IndexStart::Complete);
         }
         if create.concurrently {
@@ -179,8 +185,8 @@ pub fn start_index<'a>(
         let Some((table, index_id)) = prepare(ctx, create, IndexState::Building).await? else {
             return Ok(IndexStart::Complete);
         };
-        if table.is_partitioned() {
-            // It has just taken the name of an ordinary table.
+        if table.is_partitioned() || create.unique && table.is_by_row() {
+            // It has just taken the place of an ordinary table.
             return Err(crate::concurrency::overlay::concurrent_change());
         }
         let online = OnlineIndex { table_oid: table.oid, index_id };

@@ -212,6 +212,7 @@ async fn apply(
             ctx.put_table(next)
         }
         PartitionBy(partitions) => partition::set(ctx, table.oid, 0, partitions).await,
+        Locality(locality) => Box::pin(super::locality::set(ctx, table, locality)).await,
         Cluster(index) => tuning::cluster(ctx, table, index.as_deref()),
         WithoutOids => Ok(()),
         AccessMethod(name) => tuning::check_method(name.as_deref()),

@@ -18,8 +18,8 @@ use isochrone_plan::bind::types::resolve_declared;
 use isochrone_plan::definition::Site;
 use isochrone_syntax::ast::{
     ColumnDefinition, Constraint, ConstraintAttributes, ConstraintKind, CreateTable, CreateTableAs, ExprKind,
-    ForeignKey, Literal, NewRelation, OnCommit, PartitionBy, Persistence, TableElement, TableStorage,
-    TypeName,
+    ForeignKey, Literal, Locality, NewRelation, OnCommit, PartitionBy, Persistence, TableElement,
+    TableStorage, TypeName,
 };
 use isochrone_syntax::name::{made_name, numbered};
 use isochrone_types::output::{Notice, OutputColumn};
@@ -68,6 +68,7 @@ pub(crate) struct Parts {
     /// Column name, options of its sequence.
     pub sequences: Vec<(String, SequenceChange)>,
     pub foreign_keys: Vec<WantedForeignKey>,
+    pub locality: Option<Locality>,
 }
 
 pub(crate) fn check_key_count(columns: usize) -> Result<(), Error> {
@@ -462,6 +463,10 @@ fn refuse(create: &CreateTable) -> Result<(), Error> {
                 && create.relation.persistence == Persistence::Temporary,
             "TEMPORARY with partitions",
         ),
+        (
+            matches!(create.locality, Some(Locality::ByRow(_))) && create.partition_by.is_some(),
+            "PARTITION BY in a table that is REGIONAL BY ROW",
+        ),
         (create.of_type.is_some(), "a typed table"),
     ];
     if let Some((_, what)) = checks.iter().find(|(is, _)| *is) {
@@ -488,7 +493,8 @@ pub(crate) async fn run(ctx: &mut DdlContext<'_>, create: &CreateTable) -> Resul
         return Ok(());
     }
     let mut lineage = Lineage::new(ctx, create, &name.0).await?;
-    let (mut parts, mut likes) = (Parts::default(), Vec::new());
+    let (mut parts, mut likes) =
+        (Parts { locality: create.locality.clone(), ..Parts::default() }, Vec::new());
     for element in &create.elements {
         match element {
             TableElement::Column(column) if column.ty.is_none() => {
@@ -614,6 +620,7 @@ async fn create_from_parts(
         row_security: Default::default(),
         inheritance: Default::default(),
         topic: None,
+        locality: Default::default(),
     };
     for (i, c) in table.columns.iter_mut().enumerate() {
         c.id = i as u32 + 1;
@@ -635,6 +642,9 @@ async fn create_from_parts(
     }
     if table.primary.columns.is_empty() {
         add_row_id(ctx, &mut table, Vec::new()).await?;
+    }
+    if let Some(locality) = &parts.locality {
+        crate::tables::locality::declare(ctx, &mut table, locality)?;
     }
     add_checks(ctx, &mut table, parts.checks, false)?;
     check_expressions(ctx, &table)?;

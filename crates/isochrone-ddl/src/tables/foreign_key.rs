@@ -69,7 +69,7 @@ fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<
                 format!("there is no primary key for referenced table \"{}\"", parent.name),
             ));
         }
-        return Ok((0, parent.primary.columns.iter().map(|(id, _)| *id).collect()));
+        return Ok((0, parent.primary.declared_columns().iter().map(|(id, _)| *id).collect()));
     }
     let ids = column_ids(parent, columns)?;
     let wanted: BTreeSet<u32> = ids.iter().copied().collect();
@@ -79,8 +79,8 @@ fn referenced(parent: &TableDescriptor, columns: &[String]) -> Result<(u32, Vec<
             && i.state == IndexState::Public
             && !parent.inheritance.invalid_indexes.contains(&i.id)
             && wanted.len() == ids.len()
-            && i.columns.len() == ids.len()
-            && wanted == i.columns.iter().map(|(id, _)| *id).collect()
+            && i.declared_columns().len() == ids.len()
+            && wanted == i.declared_columns().iter().map(|(id, _)| *id).collect()
     });
     // The index must find equal what the columns' own collations do.
     let has_equality = |index: &&IndexDescriptor| {
@@ -333,7 +333,12 @@ async fn has_parent(
 ) -> Result<bool, Error> {
     if !link.key.has_period {
         let Some(entry) = link.parent_key(values)? else { return Ok(false) };
-        return Ok(parents.get(ctx, &entry).await?.is_some());
+        for entry in link.parent.in_all_regions(entry) {
+            if parents.get(ctx, &entry).await?.is_some() {
+                return Ok(true);
+            }
+        }
+        return Ok(false);
     }
     let Some(mut search) = ParentSearch::new(link, values, ctx.settings)? else { return Ok(false) };
     while let Some(range) = search.next_ranges(1).pop() {

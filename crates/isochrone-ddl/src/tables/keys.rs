@@ -31,6 +31,7 @@ pub(crate) struct WantedKey {
 impl WantedKey {
     /// A key like this index, without a name.
     pub fn of(table: &TableDescriptor, index: &IndexDescriptor) -> WantedKey {
+        let index = &*index.declared();
         let mut columns: Vec<_> =
             index.column_ids().filter_map(|id| table.column(id)).map(|c| c.name.clone()).collect();
         let IndexDescriptor { nulls_equal, without_overlaps, deferrable, deferred, .. } = *index;

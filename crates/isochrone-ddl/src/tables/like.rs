@@ -182,7 +182,7 @@ impl Like {
                 constraint_comment: None,
                 clustered: false,
                 statistics: Default::default(),
-                ..old.clone()
+                ..old.declared().into_owned()
             };
             for id in new.columns.iter_mut().map(|c| &mut c.0).chain(&mut new.include) {
                 if let Some(column) = self.source.column(*id) {

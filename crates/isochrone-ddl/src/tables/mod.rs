@@ -11,6 +11,7 @@ pub(crate) mod generated;
 pub(crate) mod in_place;
 pub(crate) mod keys;
 pub(crate) mod like;
+pub(crate) mod locality;
 pub(crate) mod not_null;
 pub(crate) mod parameters;
 pub(crate) mod partition;

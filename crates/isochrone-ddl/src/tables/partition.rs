@@ -57,6 +57,9 @@ pub(crate) async fn set(
             format!("\"{}\" is not a permanent table", table.name),
         ));
     }
+    if table.is_by_row() {
+        return Err(super::locality::not_by_row("PARTITION BY"));
+    }
     let Some(index) = table.named_indexes().find(|index| index.id == id && index.method.is_ordered()) else {
         return Err(invalid("only a primary key or an ordered index can have partitions".into()));
     };

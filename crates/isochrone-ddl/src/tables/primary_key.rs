@@ -16,6 +16,9 @@ use crate::tables::create_table::add_row_id;
 /// The table is locked. Its rows stay where they are, and their keys become their ids.
 pub(crate) async fn remove(ctx: &mut DdlContext<'_>, oid: u32) -> Result<(), Error> {
     let table = &ctx.table(oid)?;
+    if table.is_by_row() {
+        return Err(super::locality::not_by_row("dropping the primary key or the region column"));
+    }
     // Checks that wait hold columns of the key.
     ctx.state.deferred.refuse("ALTER TABLE", table, true)?;
     if ctx.db.has_pinned_partitions(ctx.database.oid, table) && has_rows(ctx, table).await? {

@@ -227,7 +227,16 @@ pub(crate) async fn note_losses(
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
     for link in links {
+        let moves = link.parent.region_position().zip(new).is_some_and(|(at, new)| old[at] != new[at]);
         let (old, new) = (link.of_parent(old), new.map(|row| link.of_parent(row)));
+        // The guard lies in the row's region. Whoever pinned it there must not miss a deletion in the next
+        // one.
+        if moves
+            && !isochrone_base::bank::has("moved-parent-keeps-its-guard")
+            && let Some(key) = link.parent_key(&old)?
+        {
+            x.txn.put_entry(guard_beside(link, key, row), None).map_err(kv_error)?; // FK2
+        }
         let has_action = link.key.action(new.is_none()) != ReferentialAction::NoAction;
         // A key that is only written differently is not lost, but its action runs.
         let kept = new.as_ref().filter(|new| **new == old);
@@ -240,7 +249,7 @@ pub(crate) async fn note_losses(
             x.txn.queue_for(row, Lock::Delete).await.map_err(kv_error)?;
         }
         if kept.is_none() {
-            x.txn.put_entry(guard(&key), None).map_err(kv_error)?; // FK2
+            x.txn.put_entry(guard_beside(link, key, row), None).map_err(kv_error)?; // FK2
         }
         if x.state.queue.is_some() {
             queue_loss(link, (old, new), x)?;
@@ -260,6 +269,14 @@ pub(crate) async fn note_losses(
         losses.push((old, new));
     }
     Ok(())
+}
+
+/// The guard of a key of the parent, in the region of the row that has it.
+fn guard_beside(link: &Link, key: isochrone_base::Key, row: &[u8]) -> isochrone_base::Key {
+    match link.parent.region_in(row) {
+        Some(region) => guard(&isochrone_catalog::descriptor::key_in_region(&key, region)),
+        None => guard(&key),
+    }
 }
 
 /// Between two batches, while no write is hidden: [`Checker::check_early`], if it is time.

@@ -10,9 +10,10 @@
 //! A statement that gives children very many keys looks for their parents on the way, and forgets the keys that it finds: whoever
 //! takes such a parent away later, in this transaction too, has a check of its own.
 
+mod marks;
 mod periods;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
@@ -35,8 +36,10 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Error, Settings, SqlState};
 
 use crate::constraints::children::Children;
+use crate::constraints::claims::OWNERS_MAX;
 use crate::constraints::exclusion::{self, Ledger, Search};
 use crate::constraints::link_locks::LinkLocks;
+use crate::constraints::regions;
 use crate::constraints::unique::UniqueKey;
 use crate::writes::moves::is_own;
 use crate::writes::row_locks::{concurrent_update, release_unused};
@@ -191,14 +194,14 @@ impl<'a> Checker<'a> {
         if link.key.has_period {
             return Box::pin(self.hold_periods(link, keys)).await;
         }
-        let (mut keys, mut missing) = (keys.into_iter(), BTreeSet::new());
-        while keys.len() > 0 {
+        let (mut keys, mut missing, mut moves) = (VecDeque::from_iter(keys), BTreeSet::new(), 0);
+        while !keys.is_empty() {
             self.txn.begin_statement();
             if keys.len() > 1 && self.txn.isolation() == Isolation::ReadCommitted {
                 self.txn.observe().await;
             }
             let (mut wanted, mut some) = (Vec::new(), Vec::new());
-            for values in keys.by_ref().take(LOCK_KEYS) {
+            for values in Vec::from_iter(keys.drain(..keys.len().min(LOCK_KEYS))) {
                 self.pause(1).await?;
                 if let Some(partition) = link.partition(&values)? {
                     Box::pin(self.lock_partition(partition)).await?;
@@ -208,6 +211,17 @@ impl<'a> Checker<'a> {
                     continue;
                 };
                 wanted.push((values, index, key));
+            }
+            if link.parent.is_by_row() {
+                let bare = Vec::from_iter(wanted.iter().map(|(.., key)| key));
+                let near = self.near_region(&link.parent);
+                let found = Box::pin(regions::locate(self.txn, &link.parent, near, &bare)).await?;
+                for ((values, index, _), key) in std::mem::take(&mut wanted).into_iter().zip(found) {
+                    match key {
+                        Some(key) => wanted.push((values, index, key)),
+                        None => _ = missing.insert(values),
+                    }
+                }
             }
             let entries = wanted.iter().filter(|(_, index, _)| index.index_id != 0 && wanted.len() > 1);
             let entries = Vec::from_iter(entries.map(|(.., key)| key.clone()));
@@ -236,6 +250,12 @@ impl<'a> Checker<'a> {
                 self.pause(1).await?;
                 match self.lock_parent(&key, row, found_at).await? {
                     Some(since) => self.pin_parent(link, key, since)?,
+                    // It may have moved to another region.
+                    None if link.parent.is_by_row() && moves < OWNERS_MAX => {
+                        moves += 1;
+                        keys.push_back(values);
+                    }
+                    None if link.parent.is_by_row() => return Err(concurrent_update(&key)),
                     None => _ = missing.insert(values),
                 }
             }
@@ -310,15 +330,6 @@ impl<'a> Checker<'a> {
             self.txn.pin_since(KeyRange::point(&guard(&key)), since).map_err(kv_error)?;
         }
         self.leave_mark(link, &key)
-    }
-
-    fn leave_mark(&mut self, link: &Link, key: &Key) -> Result<(), Error> {
-        if link.is_unindexed() {
-            let mut mark = link.marks(key).start;
-            mark.extend(self.txn.id().0.to_be_bytes());
-            self.txn.put_entry(mark, None).map_err(kv_error)?;
-        }
-        Ok(())
     }
 
     /// 23503 if a child has one of the keys. Otherwise none has at commit (FK3).
@@ -402,14 +413,17 @@ impl<'a> Checker<'a> {
         visit: &mut Visit<'_>,
     ) -> Result<(), Error> {
         self.txn.begin_statement();
+        if link.child.is_by_row() {
+            self.txn.validate_apart(); // UK4
+        }
         let Some(index) = &link.children else { return self.scan_children(link, keys, pin, visit).await };
         let mut keys = keys.iter();
         while keys.len() > 0 {
             let (mut some, mut spans) = (Vec::new(), Vec::new());
             for values in keys.by_ref().take(LOOKUP_ROWS) {
                 let Some(prefix) = index.prefix(values)? else { continue };
-                some.push(values);
-                spans.push(KeyRange::prefix(&prefix));
+                spans.extend(link.child.in_all_regions(prefix).iter().map(|prefix| KeyRange::prefix(prefix)));
+                some.resize(spans.len(), values);
             }
             let mut first_pages = self.read_ahead(&spans, if pin { 1 } else { FIRST_CHILDREN }).await?;
             for (values, span) in some.into_iter().zip(spans) {
@@ -454,17 +468,6 @@ impl<'a> Checker<'a> {
             _ => self.txn.announce(BatchRead::unlocked(&[], spans, options)).await,
         }
         Ok(pages.into_iter().map(move |page| (page, since)))
-    }
-
-    async fn pin_marks(&mut self, link: &Link, keys: &BTreeSet<Values>) -> Result<(), Error> {
-        for values in keys {
-            let Some(marks) = link.parent_key(values)?.map(|key| link.marks(&key)) else { continue };
-            // Finds nothing, but reads above marks that may have been acknowledged (R5).
-            let (_, since) = self.page(&marks, BATCH_ROWS, false).await?;
-            self.txn.pin_since(marks, since).map_err(kv_error)?;
-            self.pause(1).await?;
-        }
-        Ok(())
     }
 
     /// Without an index: one pass over the table for all keys. It is not validated; the marks are, from before it began.

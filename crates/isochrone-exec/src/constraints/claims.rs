@@ -143,7 +143,7 @@ pub(crate) async fn claim_ahead(
     changes: &[RowChange<'_>],
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
-    if changes.len() < AHEAD_ROWS_MIN {
+    if changes.len() < ahead_rows_min(writer) {
         return Ok(());
     }
     let settings = x.eval.settings;
@@ -173,5 +173,13 @@ pub(crate) async fn claim_ahead(
         }
     }
     x.txn.announce(BatchRead::keys(Vec::new(), Lock::Delete)).await;
+    if !writer.spread_keys.is_empty() {
+        Box::pin(super::regions::look_ahead(writer, changes, x)).await?;
+    }
     Ok(())
+}
+
+/// [`AHEAD_ROWS_MIN`], unless each row would ask the other regions by itself.
+pub(crate) fn ahead_rows_min(writer: &TableWriter) -> usize {
+    if writer.spread_keys.is_empty() { AHEAD_ROWS_MIN } else { 2 }
 }

@@ -6,4 +6,5 @@ pub(crate) mod children;
 pub mod claims;
 pub mod exclusion;
 pub mod link_locks;
+pub(crate) mod regions;
 pub mod unique;

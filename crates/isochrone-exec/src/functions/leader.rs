@@ -40,7 +40,12 @@ pub(crate) async fn call(args: &[Datum], x: &mut Exec<'_>) -> Result<Datum, Erro
 }
 
 fn key_columns(table: &TableDescriptor) -> impl Iterator<Item = &ColumnDescriptor> {
-    table.primary.columns.iter().filter_map(|(id, _)| table.column(*id)).filter(|column| !column.hidden)
+    table
+        .primary
+        .columns
+        .iter()
+        .filter_map(|(id, _)| table.column(*id))
+        .filter(|column| !column.hidden || table.is_by_row())
 }
 
 fn require_all_keys(names: &Names, table: &TableDescriptor) -> Result<(), Error> {

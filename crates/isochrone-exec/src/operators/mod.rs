@@ -5,6 +5,7 @@ pub(crate) mod branches;
 pub(crate) mod computed;
 pub(crate) mod demand;
 pub(crate) mod distinct;
+mod far_keys;
 pub(crate) mod fold;
 pub(crate) mod function;
 pub(crate) mod group;

@@ -11,6 +11,7 @@ use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::node::{ApplyItem, Node};
 use isochrone_plan::scalar::eval::RowRef;
 
+use crate::operators::far_keys::FarKeys;
 use crate::operators::scan::columns_of;
 use crate::operators::spans::Spans;
 use crate::{Exec, Host};
@@ -79,7 +80,7 @@ async fn announce(
             }
             let spans = Spans { scan, prefix, row: RowRef::NONE, cx: &x.cx() };
             match scan.point {
-                true => keys.extend(spans.points().unwrap_or_default()),
+                true => keys.extend(FarKeys::default().set_aside(scan, spans.points().unwrap_or_default())),
                 false => ranges.extend(spans.ranges().unwrap_or_default()),
             }
             let first = keys.first().or(ranges.first().map(|range| &range.start));

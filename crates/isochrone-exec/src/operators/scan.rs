@@ -22,6 +22,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::operators::demand::{self, Ramp};
+use crate::operators::far_keys::FarKeys;
 use crate::operators::pushdown::{Next, Pushdown};
 use crate::operators::spans::Spans;
 use crate::searches::nearest::Nearest;
@@ -40,6 +41,8 @@ const OUTGROWN_ROWS: f64 = 500.0;
 pub(crate) struct ScanRun {
     opened: bool,
     points: VecDeque<Key>,
+    /// They become its points when the others are read.
+    far_keys: FarKeys,
     ranges: VecDeque<KeyRange>,
     /// How many of the first points or ranges have been announced, and for pages of how many rows.
     announced: (usize, usize),
@@ -177,6 +180,9 @@ pub(crate) async fn open_together(
         }
     }
     announce(scan, &keys, &ranges, page, x).await;
+    if scan.near_region().is_some() {
+        return Box::pin(read_near_keys(scan, &mut runs, (batch, first), x)).await.map(|()| runs);
+    }
     let mut entries = 0;
     for (run, row) in runs.iter_mut().zip(first..) {
         if run.is_direct(scan) || entries + page > BATCH_ROWS {
@@ -187,6 +193,31 @@ pub(crate) async fn open_together(
     }
     announce_rows(scan, &runs, x).await;
     Ok(runs)
+}
+
+/// Reads the keys that some scans have in the gateway's region, and asks the other regions once for the rest.
+async fn read_near_keys(
+    scan: &Scan,
+    runs: &mut [ScanRun],
+    (batch, first): (&Batch, usize),
+    x: &mut Exec<'_>,
+) -> Result<(), Error> {
+    let (mut far, mut bytes) = (Vec::new(), 0);
+    for (run, row) in runs.iter_mut().zip(first..) {
+        if bytes >= BATCH_BYTES {
+            break;
+        } else if !run.points.is_empty() {
+            run.fill(scan, RowRef::Batch(batch, row), x).await?;
+            bytes += run.rows.as_slice().iter().map(|(_, value)| value.len()).sum::<usize>();
+        }
+        if run.turn_to_far_keys(x) && far.len() + run.points.len() <= BATCH_ROWS {
+            run.announced.0 = run.points.len();
+            far.extend(run.points.iter().cloned());
+        }
+    }
+    announce_rows(scan, runs, x).await;
+    announce(scan, &far, &[], 1, x).await;
+    Ok(())
 }
 
 impl ScanRun {
@@ -254,6 +285,9 @@ impl ScanRun {
         self.opened = true;
         x.count_read(scan, scan.sources.is_empty().into(), 0);
         self.row.resize(scan.columns.len(), Datum::Null);
+        if scan.table.is_by_row() && scan.asks_all_regions() && scan.near_region().is_none() {
+            x.txn.validate_apart(); // UK4
+        }
         let prefix = &scan.reader.index_prefix;
         if !scan.sources.is_empty() {
             return Box::pin(self.read_sources(scan, row, x)).await;
@@ -271,7 +305,8 @@ impl ScanRun {
         } else if scan.skips {
             self.unseen = Some(KeyRange::prefix(prefix));
         } else if scan.point {
-            self.points = Spans { scan, prefix, row, cx: &x.cx() }.points()?.into();
+            let points = Spans { scan, prefix, row, cx: &x.cx() }.points()?;
+            self.points = self.far_keys.set_aside(scan, points).into();
         } else {
             self.ranges = Spans { scan, prefix, row, cx: &x.cx() }.ranges()?.into();
         }
@@ -402,6 +437,10 @@ impl ScanRun {
     async fn fill(&mut self, scan: &Scan, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<bool, Error> {
         let (wanted, mut rows) = (self.page_rows(x), Vec::new());
         let mut goes_on = true;
+        if self.turn_to_far_keys(x) {
+            self.announced.0 = self.points.len().min(BATCH_ROWS);
+            announce(scan, &self.points.make_contiguous()[..self.announced.0], &[], 1, x).await;
+        }
         if !self.points.is_empty() {
             rows = self.read_points(scan, wanted, x).await?;
         } else if !self.ranges.is_empty() {
@@ -444,6 +483,17 @@ impl ScanRun {
         x.pause(u32::from(goes_on) + BATCH_WORK.min(self.rows.len() as u32 / 4)).await.map(|()| goes_on)
     }
 
+    /// Once its points are read, the keys of other regions take their place. False: it is not the time.
+    #[inline]
+    fn turn_to_far_keys(&mut self, x: &mut Exec<'_>) -> bool {
+        let is_time = !self.far_keys.is_empty() && self.points.is_empty();
+        if is_time {
+            x.txn.validate_apart(); // UK4
+            self.points.extend(self.far_keys.take());
+        }
+        is_time
+    }
+
     async fn read_points(
         &mut self,
         scan: &Scan,
@@ -471,6 +521,7 @@ impl ScanRun {
                 }
             };
             if let Some(value) = found {
+                self.far_keys.note_found(scan, &key);
                 bytes += value.len();
                 rows.push((key.into(), value));
             }

@@ -5,6 +5,7 @@ use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::rows::narrow;
 use isochrone_plan::expr::Comparison;
 use isochrone_plan::node::{Bound, COMBINATIONS_MAX, KeyPart, Scan, Span};
+use isochrone_plan::regions::RegionPart;
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, eval};
 use isochrone_types::function::like_range;
 use isochrone_types::key::encode_key;
@@ -109,9 +110,41 @@ impl Spans<'_> {
 
     /// One for each combination of the values of its parts.
     fn prefixes(&self, span: &Span) -> Result<Vec<Key>, Error> {
+        let Some(KeyPart::Region(region)) = span.parts.first() else {
+            return self.combinations(with_room(self.prefix), &span.parts, self.columns());
+        };
+        let mut all = Vec::new();
+        for prefix in self.regions(region)? {
+            all.append(&mut self.combinations(prefix, &span.parts[1..], &self.columns()[1..])?);
+            check_count(all.len())?;
+        }
+        Ok(all)
+    }
+
+    /// What the keys begin with in each region that may have some.
+    fn regions(&self, part: &RegionPart) -> Result<Vec<Key>, Error> {
+        let table = &self.scan.table;
+        if let RegionPart::Computed(formula, inputs) = part {
+            let mut row = vec![Datum::Null; table.columns.len()];
+            for (at, e) in inputs {
+                match narrow(eval(e, self.row, self.cx)?, table.columns[*at].ty) {
+                    Some(value) if !value.is_null() => row[*at] = value,
+                    _ => return Ok(Vec::new()),
+                }
+            }
+            // It may fail for values that no row has, and that is no error of the query.
+            let region = formula.compute(&row, self.cx.eval.settings);
+            if let Ok(prefix) = region.and_then(|region| extended(self.prefix, &region, self.columns()[0])) {
+                return Ok(vec![prefix]);
+            }
+        }
+        Ok(table.in_all_regions(self.prefix.to_vec()))
+    }
+
+    fn combinations(&self, prefix: Key, parts: &[KeyPart], columns: &[Column]) -> Result<Vec<Key>, Error> {
         let value = |e| eval(e, self.row, self.cx);
-        let mut prefixes = vec![with_room(self.prefix)];
-        for (part, (ty, desc)) in span.parts.iter().zip(self.columns()) {
+        let mut prefixes = vec![prefix];
+        for (part, (ty, desc)) in parts.iter().zip(columns) {
             let stored = |d| narrow(d, *ty).filter(|d| !d.is_null() || matches!(part, KeyPart::Same(_)));
             let values: Vec<Datum> = match part {
                 KeyPart::One(e) | KeyPart::Same(e) => {
@@ -128,6 +161,9 @@ impl Spans<'_> {
                     Datum::Array(array) => array.items.clone(),
                     _ => Vec::new(),
                 },
+                KeyPart::Region(_) => {
+                    return Err(Error::internal("a region is not the first key of its span"));
+                }
             };
             let values = Vec::from_iter(values.into_iter().filter_map(stored));
             if prefixes.len() > 1 && prefixes.len().saturating_mul(values.len()) > COMBINATIONS_MAX {

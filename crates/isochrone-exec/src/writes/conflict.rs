@@ -6,6 +6,8 @@
 
 pub(crate) mod many;
 
+use std::borrow::Cow;
+
 use isochrone_base::{Key, Value};
 use isochrone_catalog::routines::Event;
 use isochrone_kv::{Found, Isolation, KvTxn, Lock, Read, Savepoint};
@@ -20,6 +22,7 @@ use rustc_hash::FxHashSet;
 
 use crate::Exec;
 use crate::constraints::claims::{self, Owner, unique_entry};
+use crate::constraints::regions::{self, Elsewhere};
 use crate::triggers::Change;
 use crate::writes::dml::{check_row, check_violation, replace_row};
 use crate::writes::row_by_row;
@@ -104,6 +107,7 @@ pub(crate) fn arbiter_keys(
 /// is one or not.
 pub(crate) fn locks_first(p: &InsertPlan, conflict: &ConflictPlan, x: &Exec<'_>) -> bool {
     conflict.index == Some(0)
+        && p.writer.spread_keys.is_empty()
         && conflict.lock != Lock::None
         && matches!(&p.source.op, NodeOp::Values { rows, .. } if rows.len() == 1)
         // There a row that was deleted after the snapshot cannot be locked, though its key can be claimed.
@@ -143,7 +147,16 @@ pub(crate) async fn find_in(
     }
     for _ in 0..claims::OWNERS_MAX {
         x.check_cancel()?;
-        let Some((at, Owner { key, after_snapshot })) = first_taken(writer, &keys, x).await? else {
+        let mut taken =
+            first_taken(writer, &keys, x).await?.map(|(at, owner)| (Cow::Borrowed(&keys[at]), owner));
+        if taken.is_none() && !writer.spread_keys.is_empty() {
+            match Box::pin(regions::look_for_conflict(writer, &keys, x)).await? {
+                Elsewhere::Free => {}
+                Elsewhere::Taken(entry, owner) => taken = Some((Cow::Owned(entry), owner)),
+                Elsewhere::Unsettled => continue,
+            }
+        }
+        let Some((entry, Owner { key, after_snapshot })) = taken else {
             if !writer.exclusions.is_empty()
                 && let Some(key) =
                     Box::pin(crate::constraints::exclusion::find(writer, index, row, x)).await?
@@ -159,7 +172,7 @@ pub(crate) async fn find_in(
         if lock == Lock::None {
             return Ok(Some(Existing { key, locked: None }));
         }
-        if let Some(existing) = lock_owner(writer, &keys[at], key, (lock, true), x).await? {
+        if let Some(existing) = lock_owner(writer, &entry, key, (lock, true), x).await? {
             return Ok(Some(existing));
         }
     }
@@ -204,7 +217,7 @@ async fn lock_newest(key: &[u8], lock: Lock, x: &mut Exec<'_>) -> Result<Found, 
     .map_err(kv_error)
 }
 
-async fn claim(
+pub(crate) async fn claim(
     writer: &TableWriter,
     (n, key): &(usize, Key),
     txn: &mut dyn KvTxn,
@@ -217,7 +230,7 @@ async fn claim(
 
 /// Claims all the keys, or else none: then it gives the position of one that is taken, and its row. As in
 /// PostgreSQL, it holds none of them while it waits for another.
-async fn first_taken(
+pub(crate) async fn first_taken(
     writer: &TableWriter,
     keys: &[(usize, Key)],
     x: &mut Exec<'_>,

@@ -258,6 +258,10 @@ pub(crate) async fn replace_row(
 ) -> Result<(), Error> {
     check_room(&**x.store)?;
     cascade::note_losses(&writer.children, old_key, old, Some(new), x).await?;
+    if !writer.spread_keys.is_empty() && (moves || !indexes.is_empty()) {
+        let may_change = |n: usize| if n == 0 { moves } else { indexes.contains(&n) };
+        Box::pin(crate::constraints::regions::reserve(writer, (Some(old), new), &may_change, x)).await?;
+    }
     let new_key = if moves { Some(writer.rows.key(new)?).filter(|key| key != old_key) } else { None };
     cascade::note_child(writer, Some((old_key, old)), (new_key.as_deref().unwrap_or(old_key), new), x)?;
     if let Some(key) = &new_key {

@@ -78,8 +78,9 @@ async fn insert(plan: &InsertPlan, x: &mut Exec<'_>) -> Option<(Key, Edit)> {
     let NodeOp::Values { rows, .. } = &plan.source.op else { return None };
     let is_constant = rows.iter().flatten().chain(&plan.defaults.exprs).all(Expr::is_row_constant);
     let has_entries = !writer.indexes.is_empty() || !writer.parents.is_empty();
+    let asks_others = has_entries || !writer.spread_keys.is_empty();
     // A row id needs no claim, so the ordinary way takes one call too.
-    if !is_one_plain_row(plan) || !is_constant || has_entries || writer.table.has_row_id() {
+    if !is_one_plain_row(plan) || !is_constant || asks_others || writer.table.has_row_id() {
         return None;
     }
     plan.checks.iter().all(|(_, check)| check.items.is_empty()).then_some(())?;

@@ -23,8 +23,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
-use crate::constraints::cascade;
-use crate::constraints::claims::{self, AHEAD_ROWS_MIN};
+use crate::constraints::{cascade, claims, regions};
 use crate::operators::ops::Op;
 use crate::triggers::Change;
 use crate::writes::conflict::{self, Existing, Touched, many};
@@ -51,6 +50,9 @@ pub(crate) async fn store_row(
     cause: Event,
     x: &mut Exec<'_>,
 ) -> Result<(), Error> {
+    if !writer.spread_keys.is_empty() {
+        Box::pin(regions::reserve(writer, (None, row), &|_| true, x)).await?;
+    }
     let key = writer.rows.key(row)?;
     if !writer.table.has_row_id() {
         claims::take_key(writer, &key, row, x).await?;
@@ -147,7 +149,7 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, Return
         let next = if in_rounds { stored.pop_front() } else { op.next(&p.source, x).await? };
         let Some(batch) = next else { break };
         x.reserve(&p.defaults.reserve, batch.len()).await?;
-        if batch.len() >= AHEAD_ROWS_MIN && may_claim_ahead(p, x) {
+        if batch.len() >= claims::ahead_rows_min(&p.writer) && may_claim_ahead(p, x) {
             Box::pin(insertion.add_together(&batch, x)).await?;
             continue;
         }
@@ -176,7 +178,7 @@ pub(crate) async fn run(p: &InsertPlan, x: &mut Exec<'_>) -> Result<(u64, Return
 /// May rows be made before the ones ahead of them are written?
 pub(crate) fn may_claim_ahead(p: &InsertPlan, x: &Exec<'_>) -> bool {
     let table = &p.writer.table;
-    if p.conflict.is_some() && !p.writer.exclusions.is_empty() {
+    if p.conflict.is_some() && !(p.writer.exclusions.is_empty() && p.writer.spread_keys.is_empty()) {
         return false;
     }
     // `currval` gives the value that its own row has drawn.

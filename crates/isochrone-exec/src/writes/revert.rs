@@ -223,7 +223,8 @@ impl UpdateOrder {
         let (writer, settings) = (&plan.writer, x.eval.settings);
         for index in &writer.indexes {
             let [freed, taken] = rows.map(|row| claims::unique_entry(&writer.rows, index, row, settings));
-            let freed = freed?;
+            let bare = |key: isochrone_base::Key| writer.table.bare_key(&key).unwrap_or(key);
+            let (freed, taken) = (freed?.map(bare), taken.map(|key| key.map(bare)));
             if freed.as_ref().is_some_and(|key| self.taken.contains(key)) {
                 return Ok(false);
             } else if let Some(key) = taken?.filter(|key| Some(key) != freed.as_ref()) {

@@ -46,7 +46,11 @@ impl Whereabouts {
                     .find(|index| KeyRange::prefix(&prefix(index)).contains_range(range));
                 let partition = index.and_then(|index| {
                     let holds = |oid| {
-                        index.partitions.spans(&prefix(index), oid).iter().any(|s| s.contains(&range.start))
+                        let spans = match index.by_region {
+                            true => Vec::from_iter(index.partitions.region_span(&prefix(index), oid)),
+                            false => index.partitions.spans(&prefix(index), oid),
+                        };
+                        spans.iter().any(|s| s.contains(&range.start))
                     };
                     index.partitions.list.iter().find(|partition| holds(partition.oid))
                 });

@@ -133,7 +133,8 @@ impl Binder<'_> {
             )
         });
         for (number, index) in indexes {
-            let mut keys = Vec::new();
+            let (declared, mut keys) = (index.declared(), Vec::new());
+            let index = &*declared;
             for (n, (id, _)) in index.columns.iter().enumerate() {
                 match index.expression(n) {
                     Some((text, _)) => keys.push(bind(self, text, &name)?),

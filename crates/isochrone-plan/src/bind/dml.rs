@@ -146,7 +146,8 @@ impl Binder<'_> {
             return view.position(name);
         }
         let n = &name.value;
-        table.position_of(n).filter(|&p| !table.columns[p].hidden).ok_or_else(|| {
+        let is_writable = |&p: &usize| !table.columns[p].hidden || table.region_position() == Some(p);
+        table.position_of(n).filter(is_writable).ok_or_else(|| {
             let error = Error::new(
                 SqlState::UNDEFINED_COLUMN,
                 format!("column \"{n}\" of relation \"{}\" does not exist", table.name),

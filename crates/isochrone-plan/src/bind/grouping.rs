@@ -344,7 +344,7 @@ impl Binder<'_> {
             let (table, cols) = &self.instances[instance];
             let covered = !table.has_row_id()
                 && !self.views.columns.contains(&col)
-                && table.primary.columns.iter().all(|(id, _)| {
+                && table.primary.declared_columns().iter().all(|(id, _)| {
                     table.position(*id).is_some_and(|p| keys.iter().any(|(c, _)| *c == cols[p]))
                 });
             if covered {

@@ -693,6 +693,9 @@ impl<'a> Binder<'a> {
         // A generated column is computed when its row is whole.
         let default = self.catalog.names().map_or(column.default.as_ref(), |names| names.default_of(column));
         match default.filter(|_| !column.is_generated()) {
+            None if default.is_none() && table.region_position() == Some(position) => {
+                Ok(Expr::constant(crate::regions::default_region(table, column, self.catalog)?, column.ty))
+            }
             None if column.domain.is_some() && default.is_none() => {
                 self.coerce(Expr::constant(Datum::Null, column.ty), column.declared())
             }

@@ -20,6 +20,7 @@ use crate::expr::{ColId, Expr, Function, Kind};
 
 /// The functions that nodes of cluster version 3 lack, apart from those that `isochrone_types` has.
 const RECENT_SESSION_FUNCTIONS: &[&str] = &[
+    "gateway_region",
     "has_largeobject_privilege",
     "jsonb_populate_record_valid",
     "oidvectortypes",

@@ -250,10 +250,15 @@ impl Planner<'_, '_> {
         if goal.order.is_empty() || !way.searches.iter().all(|s| way.key_kind(t, s).keeps_row_order()) {
             return;
         }
+        // The near rows of such a look-up come first.
+        if way.keys.point && way.keys.spans.iter().any(|span| span.is_in_any_region()) {
+            return;
+        }
         let open = match &way.keys.spans[..] {
             [] => Some(0),
+            [only] if only.is_in_any_region() => None,
             [only] if only.bounds.is_empty() && only.parts.iter().all(|term| term.is_single()) => {
-                Some(only.parts.len())
+                Some(only.parts.len() + usize::from(only.region.is_some()))
             }
             _ => None,
         };

@@ -162,7 +162,9 @@ impl Planner<'_, '_> {
         for parent in [table].into_iter().chain(catalog.partition_ancestors(table)) {
             let is_updated = |id: u32| table.column_like(parent, id).is_some_and(updated);
             for (child, key) in catalog.referring(parent.oid).filter(|(_, key)| !key.not_enforced) {
-                if !changes.deletes && !key.columns.iter().any(|(_, id)| is_updated(*id)) {
+                let may_leave_region = table.is_by_row() && updated(table.primary.columns[0].0);
+                if !changes.deletes && !may_leave_region && !key.columns.iter().any(|(_, id)| is_updated(*id))
+                {
                     continue;
                 }
                 // Its partitions have clones of the key (HI3), and its lock keeps new ones away.

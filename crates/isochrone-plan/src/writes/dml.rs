@@ -234,6 +234,7 @@ impl Planner<'_, '_> {
         let defaults = self.exprs(defaults, &[])?;
         let checks = self.checks(i.checks, &i.cols)?;
         let mut writer = TableWriter::new(&i.table, self.binder.catalog)?;
+        writer.random_keys = crate::regions::random_keys(&i.table, &writer.spread_keys, &i.defaults);
         let arbiter = i.conflict.as_ref().and_then(|conflict| conflict.index);
         let mut changes = Changes { inserts: true, arbiter, routed_by: i.routed_by, ..Changes::default() };
         let conflict = match i.conflict {

@@ -26,10 +26,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use isochrone_base::Key;
 use isochrone_base::hash::Fnv64;
 use isochrone_base::keyspace::index_prefix;
 use isochrone_base::limits::KEY_BYTES_MAX;
-use isochrone_base::{Key, KeyRange};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::{ForeignKeyDescriptor, IndexDescriptor, IndexState, TableDescriptor};
 use isochrone_catalog::rows::{RowCodec, narrow};
@@ -66,7 +66,8 @@ pub fn guard(key: &Key) -> Key {
     guard
 }
 
-/// An index whose first columns are those of a foreign key.
+/// An index whose first columns are those of a foreign key. In a table that is regional by row, its keys are
+/// bare ([`TableDescriptor::in_all_regions`]).
 #[derive(Clone, Debug)]
 pub struct Lookup {
     table_id: u32,
@@ -81,6 +82,8 @@ pub struct Lookup {
 impl Lookup {
     /// `None` if the index cannot find rows by the columns with these ids.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor, ids: &[u32]) -> Option<Lookup> {
+        let declared = index.declared();
+        let index = &*declared;
         let first = index.columns.get(..ids.len())?;
         let column = |(id, descending): &(u32, bool)| {
             Some((ids.iter().position(|i| i == id)?, table.column(*id)?.ty, *descending))
@@ -209,7 +212,8 @@ impl Link {
             let equal_ids = &child_ids[..child_ids.len() - usize::from(key.has_period)];
             let agrees = |own: &Lookup| (0..child_ids.len()).all(|n| own.equality(n) == parents.equality(n));
             let index = indexes.find_map(|i| Lookup::new(child, i, equal_ids).filter(agrees));
-            let (children, group_children) = if key.has_period { (None, index) } else { (index, None) };
+            let (children, group_children) =
+                if key.has_period { (None, index.filter(|_| !child.is_by_row())) } else { (index, None) };
             Some(Link {
                 children,
                 group_children,
@@ -307,13 +311,12 @@ impl Link {
         self.children.is_none()
     }
 
-    /// The marks of a parent's key (FK3). Keys with one hash cost each other a retry at most.
-    pub fn marks(&self, parent_key: &Key) -> KeyRange {
+    /// What the marks of a parent's key begin with (FK3). Keys with one hash cost each other a retry at most.
+    /// Both keys are bare: a child that is regional by row has marks in each region.
+    pub fn marks(&self, parent_key: &Key) -> Key {
         let mut hash = Fnv64::default();
         hash.update(parent_key);
-        KeyRange::prefix(
-            &[&index_prefix(self.child.table_id, MARKS), &hash.finish().to_be_bytes()[..]].concat(),
-        )
+        [&index_prefix(self.child.table_id, MARKS), &hash.finish().to_be_bytes()[..]].concat()
     }
 
     /// 23503, in the words for the side that was changed.

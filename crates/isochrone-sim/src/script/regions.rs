@@ -8,6 +8,7 @@ pub mod costs;
 pub mod cut_off;
 pub mod global;
 pub mod homes;
+pub mod localities;
 pub mod logins;
 pub mod non_voters;
 pub mod outages;

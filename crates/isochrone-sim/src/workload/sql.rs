@@ -89,6 +89,11 @@ impl Client {
         notices.filter(|notice| notice.severity == "WARNING").map(|notice| notice.message).collect()
     }
 
+    /// The messages of the notices since the last call.
+    pub(crate) fn take_notices(&mut self) -> Vec<String> {
+        self.0.take_notices().into_iter().map(|notice| notice.message).collect()
+    }
+
     /// As [`Client::run`], for whoever takes the rows as they come.
     pub(crate) async fn run_into(
         &mut self,

@@ -12,6 +12,7 @@ mod faults;
 mod global_tables;
 mod grants;
 mod hubs;
+mod localities;
 mod notices;
 mod placement;
 mod reads;

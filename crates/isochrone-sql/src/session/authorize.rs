@@ -39,6 +39,7 @@ fn is_ordinary(statement: &Utility) -> bool {
         | Maintenance(_)
         | Lock(_)
         | Checkpoint => true,
+        Placement(statement) if crate::session::commands::regions::shows_catalog(statement) => true,
         Do { .. }
         | Placement(_)
         | Backup(_)

@@ -440,7 +440,7 @@ fn retryable(statement: &Statement, alone: bool) -> bool {
                 | Utility::Notify { .. }
                 | Utility::Explain(_)
                 | Utility::Execute(_)
-                | Utility::Placement(PlacementStatement::Split(..))
+                | Utility::Placement(PlacementStatement::Split(..) | PlacementStatement::Survive(..))
         )
     )
 }

@@ -6,6 +6,7 @@ mod clauses;
 mod constraints;
 mod definitions;
 mod objects;
+mod regions;
 mod relations;
 mod routines;
 mod topics;

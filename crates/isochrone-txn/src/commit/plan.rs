@@ -20,6 +20,15 @@ pub(super) struct Plan {
     pub elsewhere: Vec<ReadSpan>,
 }
 
+impl Plan {
+    /// Leaves all of V to requests that are not logged.
+    pub(super) fn without_reads(mut self) -> Plan {
+        self.pieces.iter_mut().for_each(|piece| self.elsewhere.append(&mut piece.validate));
+        self.pieces.iter_mut().for_each(|piece| piece.validated_elsewhere = !self.elsewhere.is_empty());
+        self
+    }
+}
+
 /// R9.1: cuts the writes by shard and size, and gives each shard's part of V to its first piece.
 pub(super) fn plan(
     coordinator: &Coordinator,

@@ -139,6 +139,7 @@ fn send(mut txn: Box<Txn>) -> BoxFuture<'static, Result<Timestamp, Error>> {
         contended: txn.locks.contended.take(),
         special: txn.writes.has_edit.then_some(Mode::Edit),
         key_shared,
+        validates_apart: txn.writes.validates_apart,
         columns,
         retried_at: (interactive || !is_repeatable || isolation == Isolation::ReadCommitted)
             .then_some(isolation)

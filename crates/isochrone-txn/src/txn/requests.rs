@@ -309,6 +309,17 @@ impl KvTxn for Txn {
         })
     }
 
+    fn probe<'a>(&'a mut self, keys: &'a [Key]) -> BoxFuture<'a, Result<Vec<isochrone_kv::Probed>, Error>> {
+        Box::pin(async move {
+            self.start().await?;
+            self.probe_all(keys).await.map_err(|e| self.fail(e))
+        })
+    }
+
+    fn validate_apart(&mut self) {
+        self.writes.validates_apart = true;
+    }
+
     fn queue_for<'a>(&'a mut self, key: &'a [u8], lock: Lock) -> BoxFuture<'a, Result<(), Error>> {
         self.lock_without_read(key, lock, false)
     }

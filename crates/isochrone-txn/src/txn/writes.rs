@@ -21,6 +21,8 @@ pub(super) struct Writes {
     pub has_edit: bool,
     /// Some have omitted large columns.
     pub has_partial_rows: bool,
+    /// Their log entries are to carry no reads.
+    pub validates_apart: bool,
     /// Some are of temporary tables.
     pub has_temporary: bool,
     /// The table and the lane of the last row id.

@@ -125,7 +125,8 @@ impl Cluster {
         if survey.targets != read || !emptied.is_empty() {
             self.edit(&|stored| {
                 if stored.targets != read
-                    || stored.settings.clone().or(&self.placing.defaults) != survey.policy.settings
+                    || stored.settings.clone().or(&self.placing.defaults)
+                        != survey.policy.settings.without_implied()
                 {
                     return Err("target replicas or settings have changed meanwhile".into());
                 }

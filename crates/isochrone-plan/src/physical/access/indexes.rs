@@ -28,6 +28,9 @@ pub(crate) struct TableRef {
     pub indexes: Rc<[Index]>,
 }
 
+/// See [`TableRef::region_inputs`].
+pub(super) type RegionInput<'e> = (usize, &'e Expr, &'e Expr);
+
 /// A column of an index.
 pub(super) struct Key {
     pub expr: Expr,
@@ -50,6 +53,8 @@ pub(crate) struct Index {
     /// Its entries have all columns that are used.
     pub(super) is_covering: bool,
     pub(super) predicate: Option<Expr>,
+    /// Of the primary key: see [`crate::regions::formula`].
+    pub(super) region_formula: Option<Formula>,
 }
 
 /// How an index is read to give the first keys of an order.
@@ -125,6 +130,22 @@ impl TableRef {
     pub(super) fn is_fixed(&self, e: &Expr, conditions: &[&Expr]) -> bool {
         e.is_row_constant()
             || conditions.iter().any(|p| Term::of(p, e, &self.cols).is_some_and(Term::is_single))
+            || self.table.is_by_row()
+                && e.is_same(&self.indexes[0].keys[0].expr)
+                && self.region_inputs(conditions).is_some()
+    }
+
+    /// If the conditions decide a generated region column: its inputs by position, each with its condition
+    /// and its value.
+    pub(super) fn region_inputs<'e>(&self, conditions: &[&'e Expr]) -> Option<Vec<RegionInput<'e>>> {
+        let input = |at: usize| {
+            let column = Expr::col(self.cols[at], self.table.columns[at].ty);
+            conditions.iter().find_map(|e| match Term::of(e, &column, &self.cols)? {
+                Term::Equal(value) => Some((at, *e, value)),
+                _ => None,
+            })
+        };
+        self.indexes[0].region_formula.as_ref()?.reads().into_iter().map(input).collect()
     }
 }
 
@@ -196,6 +217,7 @@ impl Planner<'_, '_> {
                 && index.method.is_ordered()
                 && used.all(|(_, c)| has(c.id) && !key_loses(c.ty) || index.stores(c.id)),
             predicate,
+            region_formula: (number == 0).then(|| crate::regions::formula(table, catalog)).flatten(),
         })
     }
 }

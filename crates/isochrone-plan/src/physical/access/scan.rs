@@ -7,13 +7,14 @@ use isochrone_types::search::inverted::KeyKind;
 use isochrone_types::{Datum, Error};
 
 use super::indexes::Key;
-use super::spans::Draft;
+use super::spans::{Draft, RegionDraft};
 use super::terms::Term;
 use super::{Access, TableRef};
 use crate::expr::{ColId, Expr};
 use crate::node::{Bound, KeyPart, Node, NodeOp, Scan, Search, Span};
 use crate::physical::build::Planner;
 use crate::physical::goal::Goal;
+use crate::regions::{RegionPart, near_key};
 use crate::scalar::collated::{sort_key, sort_key_of};
 use crate::table::TableReader;
 
@@ -35,7 +36,8 @@ impl Planner<'_, '_> {
         }
         let access = self.access(t, &conditions, goal);
         let (mut scan, cols, _) = self.scan(t, &access, &conditions, &[])?;
-        if scan.point && scan.index == 0 {
+        // A row that moves to another region while its lock is waited for must be followed there.
+        if scan.point && scan.index == 0 && !scan.asks_all_regions() {
             scan.lock = goal.lock;
         }
         Ok(Node {
@@ -116,7 +118,7 @@ impl Planner<'_, '_> {
         let Access { index, keys, direction, .. } = access;
         let (mut spans, mut searches, mut sources) = (Vec::new(), Vec::new(), Vec::new());
         for draft in &keys.spans {
-            spans.push(self.span(draft, &index.keys[usize::from(access.skips)..], outer)?);
+            spans.push(self.span(t, draft, &index.keys[usize::from(access.skips)..], outer)?);
         }
         for search in &access.searches {
             let operands = search.operands.iter().map(|e| self.physical(e.clone(), outer));
@@ -162,8 +164,19 @@ impl Planner<'_, '_> {
         })
     }
 
-    fn span(&mut self, draft: &Draft, keys: &[Key], outer: &[ColId]) -> Result<Span, Error> {
+    fn region(&mut self, t: &TableRef, draft: &RegionDraft, outer: &[ColId]) -> Result<RegionPart, Error> {
+        let (RegionDraft::Computed(inputs), Some(formula)) = (draft, &t.indexes[0].region_formula) else {
+            return Ok(RegionPart::Any(near_key(&t.table, self.binder.catalog).map(<[u8]>::to_vec)));
+        };
+        let inputs = inputs.iter().map(|&(at, _, value)| Ok((at, self.physical(value.clone(), outer)?)));
+        Ok(RegionPart::Computed(formula.clone(), inputs.collect::<Result<_, Error>>()?))
+    }
+
+    fn span(&mut self, t: &TableRef, draft: &Draft, keys: &[Key], outer: &[ColId]) -> Result<Span, Error> {
         let (mut parts, mut bounds) = (Vec::new(), Vec::new());
+        if let Some(region) = &draft.region {
+            parts.push(KeyPart::Region(Box::new(self.region(t, region, outer)?)));
+        }
         for term in draft.parts.iter().chain(&draft.bounds) {
             // An equality may give a text where the index has its sort key.
             let order = keys.get(parts.len()).and_then(|key| sort_key_of(&key.expr)).map(|of| of.1);

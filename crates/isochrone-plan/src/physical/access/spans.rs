@@ -11,6 +11,7 @@ use std::cell::Cell;
 
 use isochrone_syntax::compile;
 
+use super::indexes::RegionInput;
 use super::terms::Term;
 use super::{Index, TableRef};
 use crate::costs::estimate::Estimates;
@@ -28,8 +29,22 @@ const PRODUCT_MAX: usize = 2;
 /// A span before its expressions are made physical.
 #[derive(Default)]
 pub(super) struct Draft<'e> {
+    /// It comes before the parts.
+    pub region: Option<RegionDraft<'e>>,
     pub parts: Vec<Term<'e>>,
     pub bounds: Vec<Term<'e>>,
+}
+
+/// See [`crate::regions::RegionPart`].
+pub(super) enum RegionDraft<'e> {
+    Any,
+    Computed(Vec<RegionInput<'e>>),
+}
+
+impl Draft<'_> {
+    pub fn is_in_any_region(&self) -> bool {
+        matches!(self.region, Some(RegionDraft::Any))
+    }
 }
 
 /// See the file's head.
@@ -136,7 +151,8 @@ impl<'f> Finder<'f> {
 
     fn one_span<'e>(&self, conditions: &[&'e Expr]) -> Keys<'e> {
         let (mut span, mut used, mut seeks) = (Draft::default(), Vec::new(), 1.0);
-        let searched = self.index.searched();
+        span.region = self.region(conditions);
+        let searched = &self.index.searched()[usize::from(span.region.is_some())..];
         for key in &searched[self.skipped..] {
             let terms =
                 conditions.iter().filter_map(|e| Some((*e, Term::of(e, &key.expr, &self.table.cols)?)));
@@ -172,9 +188,35 @@ impl<'f> Finder<'f> {
         let is_whole =
             span.parts.len() == searched.len() && !span.parts.iter().any(|term| term.admits_null());
         let point = self.index.is_unique && is_whole && used.iter().all(|(_, exact)| *exact);
-        let found = if point { seeks } else { self.entries(used.iter().map(|(e, _)| *e)) };
+        let mut found = if point { seeks } else { self.entries(used.iter().map(|(e, _)| *e)) };
+        let regions = self.table.table.region_keys().count().max(1) as f64;
+        match &span.region {
+            Some(RegionDraft::Computed(inputs)) => {
+                found /= if used.is_empty() { regions } else { 1.0 };
+                for &(_, condition, _) in inputs {
+                    if !used.iter().any(|(e, _)| std::ptr::eq(*e, condition)) {
+                        used.push((condition, false));
+                    }
+                }
+            }
+            Some(RegionDraft::Any) if !point && !used.is_empty() => seeks *= regions,
+            _ => {}
+        }
         let spans = Vec::from_iter((!used.is_empty()).then_some(span));
         Keys { spans, conditions: used, point, found: found.max(1.0), seeks: seeks.max(1.0) }
+    }
+
+    /// What stands for the region that leads the index, unless a condition gives its values.
+    fn region<'e>(&self, conditions: &[&'e Expr]) -> Option<RegionDraft<'e>> {
+        if !self.table.table.is_by_row() || self.skipped > 0 {
+            return None;
+        }
+        let mut terms =
+            conditions.iter().filter_map(|e| Term::of(e, &self.index.keys[0].expr, &self.table.cols));
+        if terms.any(|term| term.is_single() || term.is_list()) {
+            return None;
+        }
+        Some(self.table.region_inputs(conditions).map_or(RegionDraft::Any, RegionDraft::Computed))
     }
 
     /// A pattern may begin with a wildcard, and all of a secondary index costs more than its table.

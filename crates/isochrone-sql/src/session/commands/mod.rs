@@ -7,5 +7,6 @@ pub(crate) mod lookup;
 pub(crate) mod maintenance;
 pub(crate) mod placement;
 pub(crate) mod recovery;
+pub(crate) mod regions;
 pub(crate) mod replication;
 pub(crate) mod set;

@@ -22,8 +22,10 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{CastContext, Datum, Error, SqlState, Type, cast, upgrade};
 
 use super::lookup::table_named;
+use super::regions;
 use crate::session::Session;
 use crate::session::context::SessionContext;
+use crate::session::ddl::{Job, with_ddl};
 use crate::session::execute::inner::values_as;
 use crate::session::run::Reply;
 
@@ -47,6 +49,14 @@ pub(crate) fn columns(statement: &PlacementStatement) -> Vec<(&str, Type)> {
     match statement {
         PlacementStatement::ShowClusterSetting(name) => vec![(name, Text)],
         PlacementStatement::ShowZone(_) => vec![("name", Text), ("setting", Text), ("source", Text)],
+        PlacementStatement::ShowClusterRegions => vec![("region", Text), ("zones", Text), ("nodes", Int4)],
+        PlacementStatement::ShowDatabaseRegions(_) => {
+            vec![("database", Text), ("region", Text), ("primary", Type::Bool)]
+        }
+        PlacementStatement::ShowSurvivalGoal(_) => {
+            vec![("database", Text), ("survival_goal", Text), ("placement", Text)]
+        }
+        PlacementStatement::ShowLocalities => vec![("schema", Text), ("table", Text), ("locality", Text)],
         PlacementStatement::ShowPartitions(_) => {
             vec![("index", Text), ("partition", Text), ("columns", Text), ("values", Text)]
         }
@@ -206,6 +216,14 @@ pub(crate) async fn run(
         ShowPartitions(name) => {
             return Ok(("SHOW", Some(partitions(&*table_named(&session.names(), name)?))));
         }
+        ShowClusterRegions => return Ok(("SHOW", Some(regions::of_cluster(&*store).await?))),
+        ShowDatabaseRegions(name) => {
+            return Ok(("SHOW", Some(regions::of_database(&session.names(), name.as_ref())?)));
+        }
+        ShowSurvivalGoal(name) => {
+            return Ok(("SHOW", Some(regions::survival_goal(&session.names(), name.as_ref())?)));
+        }
+        ShowLocalities => return Ok(("SHOW", Some(regions::localities(&session.names())))),
         ShowZone(zone) => return show_zone(&session.ctx, &session.names(), zone, None).await,
         ShowClusterSetting(name) => {
             return show_zone(&session.ctx, &session.names(), &Zone::Cluster, Some(name)).await;
@@ -232,6 +250,11 @@ pub(crate) async fn run(
             configure_and_warn(session, zone, &ZONE_SETTINGS.map(|(name, _)| (name.to_string(), None)))
                 .await?
         }
+        Survive(database, domain)
+            if regions::catalog(&session.names(), Some(database))?.regions().is_some() =>
+        {
+            with_ddl(session, Job::Survive(&database.value, domain)).await.map(|_| "ALTER DATABASE")?
+        }
         Survive(database, domain) => {
             let target = targets(&session.names(), &Zone::Database(database.clone()))?[0].0;
             survive(&session.ctx.db, target, domain).await.map(|()| "ALTER DATABASE")?
@@ -257,7 +280,9 @@ async fn show_zone(
     only: Option<&str>,
 ) -> Result<Reply, Error> {
     let targets = targets(names, zone)?;
-    let settings = placement(&**ctx.db.store())?.settings().await.map_err(kv_error)?;
+    let set = placement(&**ctx.db.store())?.settings().await.map_err(kv_error)?;
+    let root = ctx.db.catalog().current().with(CatalogSnapshot::clone(&names.snapshot));
+    let settings = isochrone_gateway::placement::localities::imply(&root, set);
     let defaults = ctx.db.cluster_defaults().await?;
     Ok(("SHOW", Some(show(&settings, &defaults, &targets, only)?)))
 }

@@ -223,6 +223,7 @@ async fn missing_values(
 ) -> Result<Option<Vec<(usize, Fill)>>, Error> {
     if !table.checks.is_empty()
         || table.is_partitioned()
+        || table.is_by_row()
         || rerouting_ancestor(&session.names(), table).is_some()
         || !table.foreign_keys.is_empty()
         || table.columns.iter().any(|c| c.is_generated() || c.domain.is_some())

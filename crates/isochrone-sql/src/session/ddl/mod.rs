@@ -225,6 +225,8 @@ pub(crate) enum Job<'a> {
     Rehearse(&'a AlterRelation, &'a str, Option<Attempt>),
     Switch(&'a AlterRelation, &'a str, Attempt, &'a tokio::sync::Mutex<Shadow>),
     RowEstimate(u32, u64),
+    /// The name of a database that has regions, and the domain whose loss it is to survive.
+    Survive(&'a str, &'a str),
     /// Binds the old definitions of a table or a routine.
     Migrate(u32),
     Restore(&'a isochrone_backup::Restored),
@@ -285,6 +287,7 @@ impl<'a> Job<'a> {
             Job::BeforeLock(_) => "LOCK TABLE",
             Job::BeforeCommit | Job::RaiseVersion => "COMMIT",
             Job::RowEstimate(..) => "ANALYZE",
+            Job::Survive(..) => "ALTER DATABASE",
             Job::Migrate(_) => "ALTER",
             Job::ClusterDefault(_) => "SET CLUSTER SETTING",
         })
@@ -301,6 +304,7 @@ impl<'a> Job<'a> {
             Job::Statement(Ddl::CreateRoutine(create), _) => {
                 return routine::create(ctx, create).await.map(Made::Routine);
             }
+            Job::Survive(name, domain) => isochrone_ddl::regions::survive(ctx, name, domain).await?,
             Job::CreateAs(create, columns) => {
                 return isochrone_ddl::create_as(ctx, create, columns).await.map(Made::Table);
             }

@@ -105,6 +105,8 @@ impl OlderSnapshot {
             let then = store::table_at_snapshot(txn, catalog.database, table.oid).await?;
             let is_readable = match then {
                 _ if checks_at_snapshot && has_other_links(then.as_ref(), table) => false,
+                // The snapshot may have rows in a region that has been dropped.
+                Some(then) if then.region_keys().any(|(name, _)| table.region_key(name).is_none()) => false,
                 Some(then) if then.table_id == table.table_id => self.hide_new_indexes(catalog, &then, table),
                 Some(then) if !(tells_rewrites && is_emptied_in_postgresql(&then, table)) => false,
                 _ => is_empty(txn, table).await?,

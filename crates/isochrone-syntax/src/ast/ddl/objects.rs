@@ -172,12 +172,23 @@ pub enum DatabaseAction {
     Options(Vec<DatabaseOption>),
     Setting(SettingChange),
     RefreshCollation,
+    Regions(RegionChange),
     Drop { if_exists: bool, force: bool },
+}
+
+/// A change of the regions of a database. SURVIVE is a [`crate::ast::PlacementStatement`].
+#[derive(Clone, PartialEq, Debug)]
+pub enum RegionChange {
+    Primary(String),
+    Add { if_not_exists: bool, region: String },
+    Drop { if_exists: bool, region: String },
+    Placement { is_restricted: bool },
 }
 
 #[derive(Clone, PartialEq, Debug)]
 pub struct DatabaseOption {
-    /// CONNECTION LIMIT is `connection_limit`.
+    /// CONNECTION LIMIT is `connection_limit`, PRIMARY REGION is `primary_region`, and each of REGIONS is a
+    /// `region`.
     pub name: String,
     /// `None` stands for DEFAULT.
     pub value: Option<String>,

@@ -38,6 +38,17 @@ pub struct CreateTable {
     pub inherits: Vec<Name>,
     pub partition_by: Option<PartitionBy>,
     pub storage: TableStorage,
+    pub locality: Option<Locality>,
+}
+
+/// Where the rows of a table live, among the regions of its database.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Locality {
+    Global,
+    /// REGIONAL BY TABLE. `None` stands for the primary region.
+    InRegion(Option<String>),
+    /// REGIONAL BY ROW, with the column that AS names.
+    ByRow(Option<String>),
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -365,6 +376,7 @@ pub enum RelationAction {
     Attach(Name, Option<PartitionBound>),
     Detach(Name, Option<DetachMode>),
     PartitionBy(ListPartitions),
+    Locality(Locality),
     Sequence(Vec<SequenceOption>),
     Unsupported(Unsupported),
 }

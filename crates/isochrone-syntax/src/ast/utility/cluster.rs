@@ -17,6 +17,11 @@ pub enum PlacementStatement {
     /// SHOW CLUSTER SETTINGS shows the zone of the cluster.
     ShowZone(Zone),
     ShowClusterSetting(String),
+    ShowClusterRegions,
+    /// `None` stands for the current database, as in the next.
+    ShowDatabaseRegions(Option<Ident>),
+    ShowSurvivalGoal(Option<Ident>),
+    ShowLocalities,
     ShowPartitions(ObjectName),
     ShowShards(ObjectName),
     Split(ObjectName, Vec<Vec<Expr>>),

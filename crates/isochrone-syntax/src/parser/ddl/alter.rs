@@ -34,6 +34,7 @@ impl Parser<'_> {
         Ok(Some(match self.key() {
             "rename" if !self.is_lenient() => self.rename_action()?,
             "rename" | "owner" => return Ok(None),
+            "set" if is_table && self.eat("set locality") => Action::Locality(self.locality()?),
             "attach" if has_partitions => Action::Attach(
                 self.qualified_after("attach partition")?,
                 is_table.then(|| self.partition_bound()).transpose()?,

@@ -149,21 +149,23 @@ impl Parser<'_> {
 
     fn database_options(&mut self) -> Result<Vec<DatabaseOption>> {
         self.eat("with");
-        self.repeated(|p| {
-            if !p.is_ident() {
+        let clauses = self.repeated(|p| {
+            if let Some(options) = p.region_options()? {
+                return Ok(Some(options));
+            } else if !p.is_ident() {
                 return Ok(None);
             }
             let name = if p.eat("connection limit") { "connection_limit".to_owned() } else { p.word()? };
             p.eat("=");
-            Ok(Some(DatabaseOption {
-                name,
-                value: if p.eat("default") { None } else { Some(p.option_value()?) },
-            }))
-        })
+            let value = if p.eat("default") { None } else { Some(p.option_value()?) };
+            Ok(Some(vec![DatabaseOption { name, value }]))
+        })?;
+        Ok(clauses.concat())
     }
 
     pub(super) fn database_change(&mut self) -> Result<DatabaseAction> {
         Ok(match self.key() {
+            _ if let Some(change) = self.region_change()? => DatabaseAction::Regions(change),
             "set" if !matches!(self.key_at(2), "to" | "=" | ".") && self.eat("set tablespace") => {
                 DatabaseAction::Options(vec![DatabaseOption {
                     name: "tablespace".to_owned(),

@@ -51,6 +51,7 @@ impl Parser<'_> {
             inherits,
             partition_by,
             storage,
+            locality: self.after("locality", Self::locality)?,
         })))
     }
 

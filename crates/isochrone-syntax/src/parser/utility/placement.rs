@@ -1,6 +1,6 @@
 //! Our own statements about zones, shards and the settings of the cluster.
 
-use crate::ast::{Expr, PlacementStatement, Zone};
+use crate::ast::{Expr, Ident, PlacementStatement, Zone};
 use crate::parser::{Parser, Result};
 
 impl Parser<'_> {
@@ -28,6 +28,16 @@ impl Parser<'_> {
         } else if self.eat("show zone configuration") {
             self.expect_any(&["from", "for"])?;
             PlacementStatement::ShowZone(self.zone()?)
+        } else if self.eat("show regions from database") {
+            PlacementStatement::ShowDatabaseRegions(self.optional_database()?)
+        } else if self.eat("show regions from cluster") || self.key_at(2) != "." && self.eat("show regions") {
+            PlacementStatement::ShowClusterRegions
+        } else if self.eat("show survival goal from database") {
+            PlacementStatement::ShowSurvivalGoal(self.optional_database()?)
+        } else if self.eat("show survival goal") {
+            PlacementStatement::ShowSurvivalGoal(None)
+        } else if self.key_at(2) != "." && self.eat("show localities") {
+            PlacementStatement::ShowLocalities
         } else if self.eat("show partitions from table") {
             PlacementStatement::ShowPartitions(self.object_name()?)
         } else if self.eat("show shards from table") {
@@ -35,6 +45,10 @@ impl Parser<'_> {
         } else {
             return Ok(None);
         }))
+    }
+
+    fn optional_database(&mut self) -> Result<Option<Ident>> {
+        (!self.is_statement_end()).then(|| self.ident()).transpose()
     }
 
     fn alter_placement(&mut self) -> Result<Option<PlacementStatement>> {

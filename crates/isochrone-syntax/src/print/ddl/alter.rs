@@ -77,6 +77,7 @@ impl Display for RelationAction {
                 let mode = mode.map(|mode| spelling(&DETACH_MODES, mode));
                 write!(f, "DETACH PARTITION {}{}", path(name), clause(" ", mode))
             }
+            Self::Locality(locality) => write!(f, "SET LOCALITY {locality}"),
             Self::PartitionBy(partitions) => write!(f, "PARTITION BY {partitions}"),
             Self::Sequence(options) => separated(options, " ").fmt(f),
             Self::Unsupported(action) => action.fmt(f),

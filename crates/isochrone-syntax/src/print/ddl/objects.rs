@@ -6,7 +6,7 @@ use super::clauses::{columns, named, path, spaced, topic, with};
 use super::definitions::symbol;
 use crate::ast::{
     CreateExtension, DatabaseAction, DatabaseOption, DropObjects, ObjectChange, ObjectKind, ObjectRef,
-    PublicationAction, PublicationMember,
+    PublicationAction, PublicationMember, RegionChange,
 };
 use crate::print::{clause, commas, enclosed, when};
 use crate::{quote_ident, quote_literal};
@@ -85,7 +85,24 @@ impl Display for DatabaseAction {
             }
             Self::Setting(change) => write!(f, " {change}"),
             Self::RefreshCollation => f.write_str(" REFRESH COLLATION VERSION"),
+            Self::Regions(change) => write!(f, " {change}"),
             Self::Drop { force, .. } => f.write_str(when(*force, " WITH (FORCE)")),
+        }
+    }
+}
+
+impl Display for RegionChange {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Self::Primary(region) => write!(f, "PRIMARY REGION {}", quote_literal(region)),
+            Self::Add { if_not_exists, region } => {
+                write!(f, "ADD REGION {}{}", when(*if_not_exists, "IF NOT EXISTS "), quote_literal(region))
+            }
+            Self::Drop { if_exists, region } => {
+                write!(f, "DROP REGION {}{}", when(*if_exists, "IF EXISTS "), quote_literal(region))
+            }
+            Self::Placement { is_restricted: true } => f.write_str("PLACEMENT RESTRICTED"),
+            Self::Placement { is_restricted: false } => f.write_str("PLACEMENT DEFAULT"),
         }
     }
 }

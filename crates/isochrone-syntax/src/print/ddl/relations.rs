@@ -5,8 +5,9 @@ use std::fmt::{self, Display, Formatter};
 use super::clauses::{columns, idents, named, path, spaced, with};
 use crate::ast::{
     ColumnDefinition, Constraint, ConstraintAttributes, ConstraintKind, CreateIndex, CreateTable,
-    CreateTableAs, CreateView, Expr, ForeignKey, Identity, IndexStorage, ListPartitions, NewRelation,
-    PartitionBound, PartitionBy, Refresh, Reindex, TableElement, TableSource, TableStorage, Truncate,
+    CreateTableAs, CreateView, Expr, ForeignKey, Identity, IndexStorage, ListPartitions, Locality,
+    NewRelation, PartitionBound, PartitionBy, Refresh, Reindex, TableElement, TableSource, TableStorage,
+    Truncate,
 };
 use crate::print::{Restricted, clause, commas, either, enclosed, separated, when};
 use crate::quote_ident;
@@ -38,7 +39,20 @@ impl Display for CreateTable {
             _ => write!(f, " ({})", commas(&self.elements))?,
         }
         enclosed(" INHERITS (", self.inherits.iter().map(path), ")").fmt(f)?;
-        write!(f, "{}{}", clause(" PARTITION BY ", &self.partition_by), self.storage)
+        write!(f, "{}{}", clause(" PARTITION BY ", &self.partition_by), self.storage)?;
+        clause(" LOCALITY ", &self.locality).fmt(f)
+    }
+}
+
+impl Display for Locality {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        match self {
+            Self::Global => f.write_str("GLOBAL"),
+            Self::InRegion(None) => f.write_str("REGIONAL BY TABLE IN PRIMARY REGION"),
+            Self::InRegion(Some(region)) => write!(f, "REGIONAL BY TABLE IN {}", quote_ident(region)),
+            Self::ByRow(None) => f.write_str("REGIONAL BY ROW"),
+            Self::ByRow(Some(column)) => write!(f, "REGIONAL BY ROW AS {}", quote_ident(column)),
+        }
     }
 }
 

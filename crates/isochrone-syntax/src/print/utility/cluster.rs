@@ -34,6 +34,14 @@ impl Display for PlacementStatement {
             }
             Self::ShowZone(zone) => write!(f, "SHOW ZONE CONFIGURATION FROM {zone}"),
             Self::ShowClusterSetting(name) => write!(f, "SHOW CLUSTER SETTING {}", setting(name)),
+            Self::ShowClusterRegions => f.write_str("SHOW REGIONS FROM CLUSTER"),
+            Self::ShowDatabaseRegions(name) => {
+                write!(f, "SHOW REGIONS FROM DATABASE{}", crate::print::clause(" ", name))
+            }
+            Self::ShowSurvivalGoal(name) => {
+                write!(f, "SHOW SURVIVAL GOAL FROM DATABASE{}", crate::print::clause(" ", name))
+            }
+            Self::ShowLocalities => f.write_str("SHOW LOCALITIES"),
             Self::ShowPartitions(table) => write!(f, "SHOW PARTITIONS FROM TABLE {table}"),
             Self::ShowShards(table) => write!(f, "SHOW SHARDS FROM TABLE {table}"),
             Self::Split(table, rows) => write!(f, "ALTER TABLE {table} SPLIT {}", split_points(rows)),
