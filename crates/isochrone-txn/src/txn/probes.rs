@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use isochrone_base::Key;
 use isochrone_kv::{Error, Probed};
@@ -34,9 +35,13 @@ async fn probe(cx: &Context, key: &[u8], own: Option<Probed>) -> Result<Probed, 
     let (client, (ts, uncertain_to)) = (&cx.coordinator.client, cx.present());
     let who = cx.who(ts, uncertain_to);
     let ask = |wait| client.lock_and_read(who, key, LockMode::Probe, LockIf::Absent, wait);
-    let (seen, at) = match cx.coordinator.lock_attempts(Duration::ZERO, ask).await {
+    // An idle shard answers about its locks, but does not read in the same request.
+    let read = || cx.at_present(|who| client.get(who, key));
+    let (locked, beside) = join(cx.coordinator.lock_attempts(Duration::ZERO, ask), read()).await;
+    let (seen, at) = match locked {
         Ok(LockedRow::Newest(seen)) => (seen, ts),
-        Ok(_) => cx.at_present(|who| client.get(who, key)).await?,
+        Ok(LockedRow::Unread(locked)) if !locked.waited => beside?,
+        Ok(_) => read().await?,
         Err(api::Error::LockTimeout(_)) => return Ok(Probed::Locked),
         Err(error) => return Err(not_committed(error)),
     };
