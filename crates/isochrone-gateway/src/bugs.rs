@@ -25,6 +25,7 @@ isochrone_base::bugs! {
     "near-holder-is-looked-up-abroad" [ADL13] "a refused advisory lock reads the meta range for a holder in its own region";
     "lone-manager-is-forgotten" [ADL1] "the locks of a lone manager that does not answer count as free";
     "moving-queue-counts-as-placed" [SIM94] "a commit stores a pinned key beside notifications that are still abroad";
+    "zone-claims-free-counters" [PL12] "a new sequence begins in the shard of another region";
     "shared-queue-not-fenced" [NF5] "a notification enters the shared queue after its listeners have left that";
     "shared-queue-left-early" [NF5] "a listener leaves the shared queue without a last read";
     "temporary-oid-given-twice" [TM2] "a gateway gives out a temporary oid that is still in use";

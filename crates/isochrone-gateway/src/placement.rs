@@ -108,19 +108,30 @@ struct MovableKeys<'a> {
     root: &'a CatalogSnapshot,
     /// Of all sequences.
     counters: BTreeSet<u32>,
+    /// The oids of tables, foreign keys and sequences. None of them can become a new counter.
+    taken: BTreeSet<u32>,
 }
 
 impl<'a> MovableKeys<'a> {
     fn of(root: &'a CatalogSnapshot, targets: &[Target]) -> MovableKeys<'a> {
-        let catalogs = root.everywhere().filter(|_| !targets.is_empty());
-        MovableKeys { root, counters: catalogs.flat_map(|c| c.sequences()).map(|s| s.counter).collect() }
+        let (mut counters, mut taken) = (BTreeSet::new(), BTreeSet::new());
+        for catalog in root.everywhere().filter(|_| !targets.is_empty()) {
+            counters.extend(catalog.sequences().map(|sequence| sequence.counter));
+            taken.extend(catalog.sequences().map(|sequence| sequence.oid));
+            for table in catalog.tables() {
+                taken.extend(table.foreign_keys.iter().map(|key| key.oid).chain([table.oid]));
+            }
+        }
+        MovableKeys { root, counters, taken }
     }
 
-    /// The ids up to the next sequence count too, so that neighbours in one zone make one range. Those behind
-    /// the last do not: a new sequence must not depend on another's region.
+    /// The taken ids behind it count too, so that neighbours in one zone make one range. Other ids do not. A
+    /// gateway may have them in its block, and a new sequence must not depend on another's region.
     fn of_sequence(&self, counter: u32) -> [KeyRange; 3] {
         let after = counter.saturating_add(1);
-        sequences::keys(counter..self.counters.range(after..).next().copied().unwrap_or(after))
+        let next = self.counters.range(after..).next().copied().unwrap_or(after);
+        let is_free = |id: &u32| !self.taken.contains(id) && !bank::has("zone-claims-free-counters");
+        sequences::keys(counter..(after..next).find(is_free).unwrap_or(next))
     }
 
     fn of_database(&self, oid: u32) -> Vec<KeyRange> {

@@ -73,6 +73,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("idle-owner-abroad-is-asked", homes::sequence_comes_home),
     ("busy-owner-stays-abroad", homes::sequence_comes_home),
     ("moving-queue-counts-as-placed", homes::queue_that_is_still_abroad),
+    ("zone-claims-free-counters", homes::new_sequence_beside_a_lost_region),
     ("advisory-managers-stay-abroad", homes::managers_follow_the_home),
     ("near-holder-is-looked-up-abroad", homes::neighbours_contend),
     ("lone-manager-is-forgotten", homes::lone_manager_is_lost::<true>),

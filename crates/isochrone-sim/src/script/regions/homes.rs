@@ -253,6 +253,24 @@ pub fn sequence_follows_its_table(seed: u64) -> Result<(), String> {
     sessions.draws_in_order(&mut last, SECOND)
 }
 
+/// Two gateways make sequences for region 2, from their blocks of oids. Then it is lost, and they make more.
+pub fn new_sequence_beside_a_lost_region(seed: u64) -> Result<(), String> {
+    let (mut sessions, makers) = (Sessions::open(seed, 1)?, [CLIENT, ABROAD[0]]);
+    for node in makers {
+        sessions.run(node, &[&format!("CREATE TABLE pinned_{} (id serial PRIMARY KEY)", node.0)])?;
+        sessions.pin(&format!("TABLE pinned_{}", node.0), 2)?;
+    }
+    sessions.stage.part_regions()?;
+    sessions.kill_region(2);
+    sessions.stage.wait(3 * LEASE)?;
+    for node in makers {
+        sessions.run(node, &[&format!("CREATE SEQUENCE new_{}", node.0)])?;
+        let drawn = sessions.run(node, &[&format!("SELECT nextval('new_{}')", node.0)]);
+        drawn.map_err(|why| format!("PL12: {why}"))?;
+    }
+    Ok(())
+}
+
 /// A gateway abroad owns a sequence. It is idle the first time, and goes on drawing the second.
 pub fn sequence_comes_home(seed: u64) -> Result<(), String> {
     let mut sessions = Sessions::at_home(seed, 1)?;
