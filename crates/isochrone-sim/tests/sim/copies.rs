@@ -42,6 +42,11 @@ fn an_undo_in_two_regions_keeps_its_rows_home() {
 }
 
 #[test]
+fn the_journals_and_topics_of_new_storage_stay_home() {
+    assert_eq!(copies::new_storage(1), Ok(()));
+}
+
+#[test]
 fn a_statement_warns_when_it_makes_a_topic_store_rows_abroad() {
     let statements = &[
         "CREATE TOPIC ones FOR TABLE one",

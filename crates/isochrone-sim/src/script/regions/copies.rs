@@ -286,6 +286,36 @@ pub fn undo(seed: u64) -> Result<(), String> {
     stage.expect_changes(&[inserts, ["split: DELETE: 1 {1}", "split: DELETE: 2 {2}"], inserts].concat())
 }
 
+/// Nothing waits for placement: a table is pinned and written at once, gets new storage and a change topic, and a
+/// new partition is written by the transaction that makes it.
+pub fn new_storage(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_pinned(seed, &[SCHEMA, HIERARCHY, &[SLOT]])?;
+    stage.run_marked(&[
+        "ALTER TABLE free CONFIGURE ZONE USING num_replicas = 1, constraints = '[+region=2]'",
+        "INSERT INTO free VALUES ('{2}', '{2}')",
+        "BEGIN",
+        "TRUNCATE one",
+        "INSERT INTO one VALUES ('{1}', '{1}')",
+        "CREATE TABLE child3 PARTITION OF parent FOR VALUES IN (3)",
+        "INSERT INTO parent VALUES (3, '{1}', '{1}')",
+        "COMMIT",
+        "CREATE TOPIC ones FOR TABLE one",
+    ])?;
+    stage.wait(Duration::from_secs(10))?;
+    let events = stage.run_marked(&["SELECT count(*)::text FROM topics.ones"])?;
+    if events != ["1"] {
+        return Err(format!("CY1: the topic has {events:?} events"));
+    }
+    stage.run_marked(&["DROP TOPIC ones"])?;
+    stage.wait(Duration::from_secs(90))?;
+    stage.expect_changes(&[
+        "free: INSERT: {2} {2}",
+        "one: TRUNCATE: (no-flags)",
+        "one: INSERT: {1} {1}",
+        "child3: INSERT: 3 {1} {1}",
+    ])
+}
+
 /// An online rewrite fails with an error that quotes a row. Its client gets that, and its record does not (CY1).
 pub fn failed_job(seed: u64) -> Result<(), String> {
     let mut stage = Stage::open_pinned(seed, &[SCHEMA])?;
