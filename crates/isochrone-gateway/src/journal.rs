@@ -69,7 +69,9 @@ impl<'a> Journal<'a> {
 
     /// Writes the changes of one table.
     pub fn for_table(self, catalog: &CatalogSnapshot, table: &TableDescriptor) -> TableJournal<'a> {
-        TableJournal { journal: self, owner: zones::owner(self.db, catalog, table) }
+        let owner = zones::owner(self.db, catalog, table);
+        let lacks_zone = owner.is_some_and(|owner| zones::is_uncommitted(self.db, catalog, owner));
+        TableJournal { journal: self, owner, lacks_zone }
     }
 
     /// Appends an entry that holds no row. It joins the part of the entry before it.
@@ -99,6 +101,8 @@ pub struct TableJournal<'a> {
     journal: Journal<'a>,
     /// See [`zones::owner`].
     owner: Option<u32>,
+    /// See [`zones::is_uncommitted`].
+    lacks_zone: bool,
 }
 
 impl TableJournal<'_> {
@@ -110,6 +114,11 @@ impl TableJournal<'_> {
         entry: &Entry<&[u8]>,
     ) -> Result<(), Error> {
         let Some(row) = entry.row_key() else { return self.journal.append(txn, entry) };
+        if self.lacks_zone {
+            let what =
+                "writing rows beside a replication slot in the transaction that gives them their region";
+            return Err(Error::unsupported(what).with_hint("Commit the table's definition first."));
+        }
         let (Journal { db, database }, id) = (self.journal, txn.id());
         let oids = zones::part_of(self.owner, table, row);
         let key = || match oids {

@@ -4,6 +4,9 @@
 //!   JN6  An entry that holds a row lies in the narrowest zone that placed the row when it was written. A part's
 //!        key names that zone by oids, so it keeps it when the table is truncated, rewritten or dropped.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{KeyRange, bank, keyspace, version};
 use isochrone_catalog::CatalogSnapshot;
@@ -25,6 +28,17 @@ pub(super) fn owner(db: &Database, catalog: &CatalogSnapshot, table: &TableDescr
     owner.filter(|_| !bank::has("journal-ignores-zones"))
 }
 
+/// Has the transaction pinned the parts of this owner in a way that the cluster does not know yet? A locality
+/// counts only from its commit, so they would be stored elsewhere.
+pub(super) fn is_uncommitted(db: &Database, catalog: &CatalogSnapshot, owner: u32) -> bool {
+    let (own, committed) = (db.policy_under(catalog), db.policy());
+    !Arc::ptr_eq(&own, &committed) && !bank::has("journal-precedes-its-zone") && {
+        let parts = KeyRange::prefix(&keyspace::journal_prefix(catalog.database, &[owner]));
+        let mut keys = own.boundaries(&parts).chain(committed.boundaries(&parts)).chain([&parts.start]);
+        keys.any(|key| !committed.zone(key).is_within(own.zone(key)))
+    }
+}
+
 /// The oids of the table and the partition whose part gets a row. `None`: that of the database does.
 pub(super) fn part_of(owner: Option<u32>, table: &TableDescriptor, row: &[u8]) -> Option<[u32; 2]> {
     let columns = row.get(INDEX_PREFIX_BYTES..).filter(|_| owner == Some(table.oid));
@@ -43,10 +57,7 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], target: Target)
             let below = below.filter(|table| table.partition_of().is_some()).map(|table| table.oid);
             let was_below = dropped.iter().filter(|t| t.database == of.database && t.oids.contains(&of.oid));
             let all = below.chain(was_below.filter_map(|table| table.oids.first().copied())).chain([of.oid]);
-            std::collections::BTreeSet::from_iter(all)
-                .into_iter()
-                .map(|oid| span(of.database, &[oid]))
-                .collect()
+            BTreeSet::from_iter(all).into_iter().map(|oid| span(of.database, &[oid])).collect()
         }
         Target::Partition(of, oid) => {
             let is_in = |index: &IndexDescriptor| index.partitions.list.iter().any(|p| p.oid == oid);

@@ -223,6 +223,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("journal-survives-a-rollback", slots::rollback_to_a_savepoint),
     ("journal-parts-lose-their-order", copies::journal_in_several_zones),
     ("journal-ignores-zones", copies::journal_in_several_zones),
+    ("journal-precedes-its-zone", copies::regional_by_row),
     ("moved-row-is-one-entry", copies::row_changes_its_partition),
     ("departure-names-a-pinned-key", copies::row_changes_its_partition),
     ("piece-found-by-its-row", copies::keys_of_two_regions),
