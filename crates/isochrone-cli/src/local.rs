@@ -285,10 +285,18 @@ pub struct Place {
     pub http: SocketAddr,
     /// Other nodes.
     pub cluster: SocketAddr,
+    /// Where the others connect instead, if a relay stands before it.
+    advertised: Option<SocketAddr>,
     /// What its `start` gets beside what all get.
     pub more: Vec<String>,
     /// The process, while there is one.
     pub process: Option<NodeProcess>,
+}
+
+impl Place {
+    fn reached_at(&self) -> String {
+        self.advertised.unwrap_or(self.cluster).to_string()
+    }
 }
 
 /// Nodes in one directory, with addresses that stay the same over restarts. Nodes are named by their number in the
@@ -315,6 +323,7 @@ impl LocalCluster {
             sql: ports[0].address(),
             http: ports[1].address(),
             cluster: ports[2].address(),
+            advertised: None,
             more: Vec::new(),
             process: None,
         });
@@ -337,6 +346,7 @@ impl LocalCluster {
             sql: (host.ip, HOST_PORTS.0).into(),
             http: (host.ip, HOST_PORTS.1).into(),
             cluster: (host.ip, HOST_PORTS.2).into(),
+            advertised: None,
             more: Vec::new(),
             process: None,
         });
@@ -359,9 +369,15 @@ impl LocalCluster {
         self.places[place].more.extend(more.iter().map(|s| s.to_string()));
     }
 
+    /// From now on the others reach this place at another address.
+    pub fn advertise(&mut self, place: usize, address: SocketAddr) {
+        self.places[place].advertised = Some(address);
+        self.add_arguments_of(place, &["--advertise", &address.to_string()]);
+    }
+
     /// What `--join` is given.
     pub fn join(&self) -> String {
-        let addresses: Vec<_> = self.places.iter().map(|p| p.cluster.to_string()).collect();
+        let addresses: Vec<_> = self.places.iter().map(Place::reached_at).collect();
         addresses.join(",")
     }
 
@@ -411,7 +427,7 @@ impl LocalCluster {
             }
         };
         for (node, address) in nodes {
-            let place = self.places.iter().position(|p| p.cluster.to_string() == address);
+            let place = self.places.iter().position(|p| p.reached_at() == address);
             let place = place.ok_or_else(|| format!("node {node} is at {address}, which is not ours"))?;
             self.members.insert(node.0, place);
         }

@@ -289,6 +289,20 @@ impl Greeting {
     }
 }
 
+/// The Hello with which a stream without TLS begins, for a relay. `None`: more bytes are needed.
+///
+/// # Errors
+/// The stream begins with something else.
+pub fn first_hello(received: &[u8]) -> std::io::Result<Option<Hello>> {
+    let Some((preamble, frames)) = received.split_first_chunk() else { return Ok(None) };
+    let hello = || -> Result<_, Fault> {
+        check_preamble(*preamble)?;
+        let frame = Input { buf: frames.into(), ..Input::handshake() }.next()?;
+        Ok(frame.map(|frame| Greeting::decode(frame.payload)).transpose()?.map(|greeting| greeting.hello))
+    };
+    hello().map_err(|fault| std::io::Error::other(fault.to_string()))
+}
+
 /// A text as it is sent: cut at [`TEXT_BYTES_MAX`].
 pub(crate) fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]

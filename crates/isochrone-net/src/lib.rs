@@ -54,6 +54,7 @@ mod transport;
 
 pub use api::{BoxFuture, CallError, Caller, Hello, Lane, Network, PeerStatus, Service};
 pub use enrol::{TOKEN_LIFE, Token};
+pub use frame::first_hello;
 pub use limits::Config;
 pub use once::call_once;
 pub use security::{Audit, Origin, Security, Trust};

@@ -10,6 +10,8 @@
 //!     verify    no balance is off, every acknowledged transfer is in the ledger
 //!     shell     on a terminal: look around yourself
 //!
+//! With `--regions`, [`regions`] has the phases before the shell.
+//!
 //! Invariants
 //!   DM1  Exit code 0 means: in every snapshot the total was conserved, at the end every balance was what the ledger says,
 //!        and every acknowledged transfer was in it. Otherwise 1, with the reason and the nodes' last words.
@@ -18,6 +20,8 @@
 
 pub mod journey;
 mod observer;
+mod regions;
+mod relays;
 mod screen;
 
 use std::collections::BTreeSet;
@@ -36,6 +40,7 @@ use crate::inspect;
 use crate::local::LocalCluster;
 use crate::sql::{self, SqlArgs};
 use observer::Observer;
+use regions::Regions;
 use screen::{Frame, Screen};
 
 /// Every shard has this many replicas, and the demo as many nodes.
@@ -54,6 +59,7 @@ const LAG_UNDER_LOAD_MAX: u64 = 200;
 ///   isochrone demo                     half a minute of it, then an SQL shell on the cluster
 ///   isochrone demo --seconds 120       more time to watch
 ///   isochrone demo --seconds 20 </dev/null | cat     no terminal: a line a second, no shell
+///   isochrone demo --regions           three regions 100 ms apart, and what statements cost there
 ///
 /// Nodes, ports and files are temporary and gone at the end. What you see: transfers per second;
 /// for each shard its leader and how far each node has applied its log; the sum of all balances,
@@ -64,7 +70,10 @@ const LAG_UNDER_LOAD_MAX: u64 = 200;
 #[derive(clap::Args, Debug, Clone)]
 #[command(verbatim_doc_comment)]
 pub struct DemoArgs {
-    /// How many nodes; three is what there is so far.
+    /// Show three regions instead of a failure.
+    #[arg(long, conflicts_with = "seconds")]
+    pub regions: bool,
+    /// How many nodes: 3, or with --regions also 9.
     #[arg(long, value_name = "N", default_value_t = NODES)]
     pub nodes: u32,
     /// How long the load lasts.
@@ -78,13 +87,21 @@ pub fn run(args: DemoArgs) -> crate::CommandFuture {
 }
 
 async fn run_command(args: DemoArgs) -> Result<i32> {
-    if args.nodes != NODES {
-        bail!("--nodes {}: a demo has {NODES} nodes, as a shard has {NODES} replicas", args.nodes);
+    if args.nodes != NODES && !(args.regions && args.nodes == 3 * NODES) {
+        bail!("--nodes {}: a demo has {NODES} nodes, or with --regions {NODES} in each region", args.nodes);
     }
     let executable = std::env::current_exe().context("cannot find this program's own file")?;
     let dir =
         tempfile::Builder::new().prefix("isochrone-demo-").tempdir().context("no temporary directory")?;
-    let mut demo = Demo::new(&executable, dir.path())?;
+    let mut demo = Demo::new(&executable, dir.path(), args.nodes)?;
+    let regions = args.regions.then(|| Regions::around(&mut demo.cluster)).transpose();
+    let regions = regions.context("cannot start the relays between the regions")?;
+    let script = async {
+        match &regions {
+            Some(regions) => regions.script(&mut demo.cluster, &*demo.clock).await,
+            None => demo.script(Duration::from_secs(args.seconds)).await,
+        }
+    };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let done = tokio::select! {
@@ -92,17 +109,21 @@ async fn run_command(args: DemoArgs) -> Result<i32> {
         _ = interrupt.recv() => Err("interrupted".to_string()),
         _ = terminate.recv() => Err("terminated".to_string()),
         () = crate::terminal::stdout_failed() => return Ok(0),
-        done = demo.script(Duration::from_secs(args.seconds)) => done,
+        done = script => done,
     };
     if let Err(reason) = done {
         eprintln!("\nThe nodes' last words:\n{}", demo.cluster.logs());
         bail!("demo: {reason}");
     }
     if io::stdin().is_terminal() && io::stdout().is_terminal() {
+        let examples = match args.regions {
+            true => "SHOW REGIONS;   SELECT crdb_region, email FROM users;",
+            false => "SHOW SHARDS FROM TABLE accounts;   SELECT * FROM isochrone.replicas;",
+        };
         tokio::select! {
             biased;
             _ = terminate.recv() => {}
-            shell = demo.shell() => shell?,
+            shell = demo.shell(examples) => shell?,
         }
     }
     Ok(0)
@@ -125,9 +146,9 @@ struct Show {
 }
 
 impl Demo {
-    fn new(executable: &Path, dir: &Path) -> Result<Demo> {
+    fn new(executable: &Path, dir: &Path, nodes: u32) -> Result<Demo> {
         let cluster =
-            LocalCluster::new(executable, dir, NODES as usize, &[]).context("cannot choose addresses")?;
+            LocalCluster::new(executable, dir, nodes as usize, &[]).context("cannot choose addresses")?;
         let clock = Arc::new(OsClock::new(0));
         Ok(Demo { cluster, clock, screen: Screen::new(), seed: os::entropy().context("no entropy")? })
     }
@@ -298,16 +319,16 @@ impl Demo {
     }
 
     /// A shell on the cluster, until it is left.
-    async fn shell(&mut self) -> Result<()> {
+    async fn shell(&mut self, examples: &str) -> Result<()> {
         println!("\nThe cluster is yours; it ends with this shell. For example:");
-        println!("  SHOW SHARDS FROM TABLE accounts;   SELECT * FROM isochrone.replicas;");
+        println!("  {examples}");
         for node in self.cluster.nodes() {
             println!(
                 "  node {node}: psql -h 127.0.0.1 -p {} -U root isochrone",
                 self.cluster.node(node).sql.port()
             );
         }
-        let gateway = self.cluster.gateways()[0];
+        let gateway = self.cluster.places()[0].sql;
         let url = format!("postgresql://root@{gateway}/isochrone");
         sql::run(SqlArgs { url, command: Vec::new() }).await.map(|_| ())
     }

@@ -68,6 +68,25 @@ fn nothing_is_lost() {
     assert_eq!(left_behind(dir.path()), 0);
 }
 
+#[test]
+fn far_statements_take_a_round_trip_between_regions() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut command = isochrone();
+    let out =
+        command.args(["demo", "--regions"]).env("TMPDIR", dir.path()).stdin(Stdio::null()).output().unwrap();
+    let said = String::from_utf8_lossy(&out.stdout);
+    println!("{said}\n{}", String::from_utf8_lossy(&out.stderr));
+    assert_eq!(out.status.code(), Some(0));
+    // The simulator counts the round trips. A busy machine can only add to these times.
+    let row = said.lines().find(|line| line.contains("Read a user of us")).unwrap();
+    let ms = Vec::from_iter(row.split('|').skip(1).map(|cell| cell.trim().parse::<u64>().unwrap()));
+    assert!(matches!(ms[..], [100.., _, 100..]), "{row}");
+    let pids: Vec<u32> = said.lines().filter_map(pid).collect();
+    assert_eq!(pids.len(), 3);
+    assert_gone(&pids);
+    assert_eq!(left_behind(dir.path()), 0);
+}
+
 /// Starts a demo and reads until its nodes are shown.
 fn begin(dir: &Path) -> (Child, Vec<u32>) {
     let mut child = demo(dir, "600").stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
