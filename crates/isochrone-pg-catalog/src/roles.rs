@@ -64,6 +64,9 @@ fn membership_oids(s: &Source) -> BTreeMap<[u32; 3], u32> {
     oids
 }
 
+const OPTIONS_HIDDEN: &str = "a role membership has an INHERIT or SET option that postgres_version 15 does not show, \
+     so a dump of roles would lose it";
+
 /// PostgreSQL 18 has a row for each grantor, and 15 one for all of them.
 pub(crate) fn pg_auth_members(s: &Source) -> Rows {
     let oids = if s.place("oid").is_some() { membership_oids(s) } else { BTreeMap::new() };
@@ -71,6 +74,12 @@ pub(crate) fn pg_auth_members(s: &Source) -> Rows {
     for member in s.roles() {
         for (&group, membership) in &member.member_of {
             if !s.is_postgres_18() {
+                let mut grants = membership.0.values();
+                if !(grants.clone().any(|grant| grant.set)
+                    && grants.any(|grant| member.inherits(grant)) == member.has("inherit"))
+                {
+                    s.warn_once(OPTIONS_HIDDEN.into());
+                }
                 rows.push(row!(s; roleid: group, member: member.oid, grantor: SUPERUSER,
                     admin_option: membership.is_admin()));
                 continue;

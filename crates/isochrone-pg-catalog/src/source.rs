@@ -87,6 +87,13 @@ pub(crate) struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
+    /// Warns the client, unless this statement has already done so in these words.
+    pub(crate) fn warn_once(&self, warning: String) {
+        if let Some(client) = self.context.catalog.session().and_then(|own| self.db.sessions().get(own.pid)) {
+            client.warn_once(warning);
+        }
+    }
+
     pub(crate) fn new(table: &'a SystemTable, context: VirtualContext<'a>, names: &'a Names) -> Source<'a> {
         let read: Vec<_> = context.columns.iter().map(|at| &table.columns[*at]).collect();
         let is_18 = table.dialect == Dialect::Postgres18;

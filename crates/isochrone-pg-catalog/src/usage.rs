@@ -53,12 +53,7 @@ macro_rules! counters {
 
 /// The items, after warning the client of the nodes whose items are missing.
 fn answers<T>(s: &Source, gathered: Gathered<T>) -> impl Iterator<Item = T> + use<T> {
-    if let Some(client) = s.context.catalog.session().and_then(|session| s.db.sessions().get(session.pid)) {
-        gathered
-            .missing
-            .iter()
-            .for_each(|why| client.warn_once(format!("some statistics are left out: {why}")));
-    }
+    gathered.missing.iter().for_each(|why| s.warn_once(format!("some statistics are left out: {why}")));
     gathered.items.into_iter().map(|(_, item)| item)
 }
 

@@ -255,9 +255,7 @@ pub(super) fn changed(
         ctx.require_version(POSTGRES_18, "the privilege MAINTAIN")?;
     }
     // GRANT ALL gives others no privilege that the session is not shown.
-    let shows_maintain =
-        ctx.session_settings.dialect() == Dialect::Postgres18 && ctx.store().has_version(POSTGRES_18);
-    let withheld = if names_maintain || shows_maintain { 0 } else { MAINTAIN };
+    let withheld = if names_maintain || ctx.follows_postgres_18() { 0 } else { MAINTAIN };
     for (name, columns) in &grant.what {
         let all = if columns.is_empty() { grants.kind.all() } else { bits("arwx") };
         let privileges = privilege(name)

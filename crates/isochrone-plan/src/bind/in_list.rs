@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use isochrone_catalog::routines::Routine;
 use isochrone_syntax::ast;
-use isochrone_types::{Datum, Error, Type};
+use isochrone_types::{Datum, Error, Packed, Type};
 use rustc_hash::FxHashSet;
 
 use super::Binder;
@@ -19,6 +19,11 @@ const LIST_HASHED_FROM: usize = 8;
 /// As in `=`, another number is compared with a `real` in double precision.
 fn needs_double(left: Type, list: Type) -> bool {
     list == Type::Float4 && !matches!(left, Type::Float4 | Type::Unknown)
+}
+
+/// Is its `=` true for values that differ, such as two boxes of one area?
+fn has_loose_equality(ty: Type) -> bool {
+    matches!(ty, Type::Packed(Packed::Box | Packed::Circle | Packed::Line | Packed::Lseg | Packed::Path))
 }
 
 fn types_of<'e>(x: &'e Expr, items: &'e [Expr]) -> impl Iterator<Item = Type> {
@@ -103,13 +108,18 @@ impl Binder<'_> {
     /// Earlier releases converted all operands to one type, and indexes store the results. This is that type,
     /// if the text at hand follows their rule and today's could give another result.
     fn earlier_list_type(&self, x: &Expr, items: &[Expr], is_split: bool) -> Option<Type> {
-        let is_earlier = self.is_earlier_text() && !self.views.system
-            || self.matches_earlier_index && self.stored.is_none()
-            || self.routine_at_hand().is_some_and(Routine::keeps_earlier_results);
-        if !is_earlier || types_of(x, items).all(|ty| ty.is_integer() || matches!(ty, Type::Numeric(_))) {
+        if !self.keeps_earlier_lists()
+            || types_of(x, items).all(|ty| ty.is_integer() || matches!(ty, Type::Numeric(_)))
+        {
             return None;
         }
         self.list_type(x, items).map(Type::base).filter(|ty| is_split || needs_double(x.ty, *ty))
+    }
+
+    fn keeps_earlier_lists(&self) -> bool {
+        self.is_earlier_text() && !self.views.system
+            || self.matches_earlier_index && self.stored.is_none()
+            || self.routine_at_hand().is_some_and(Routine::keeps_earlier_results)
     }
 
     /// The common type of all operands, if they have one.
@@ -137,6 +147,14 @@ impl Binder<'_> {
         if items.len() == 1 && items[0].ty != Type::Unknown {
             let item = items.into_iter().next().expect("there is one");
             return Ok(self.operator("=", x, item)?.negated(negated));
+        }
+        if has_loose_equality(ty) && !self.keeps_earlier_lists() {
+            let x = self.coerce(x, ty)?;
+            let each = items.into_iter().map(|item| {
+                let item = self.coerce(item, ty)?;
+                self.operator("=", x.clone(), item)
+            });
+            return Ok(Expr::new(Kind::Or(each.collect::<Result<_, _>>()?), Type::Bool).negated(negated));
         }
         if needs_double(x.ty, ty) {
             items = items.into_iter().map(|item| self.coerce(item, ty)).collect::<Result<_, _>>()?;

@@ -32,7 +32,9 @@ async fn under_15_a_membership_follows_its_member_unless_it_has_options() {
     ann.ok("table t").await;
     root.ok("alter role ann noinherit").await;
     assert!(is_denied(&mut ann, "table t").await);
+    assert!(!root.run("table pg_auth_members").await.contains("a dump of roles would lose it"));
     root.ok("grant team to ann with inherit true, set false").await;
+    assert!(root.run("table pg_auth_members").await.contains("a dump of roles would lose it"));
     ann.ok("table t").await;
     assert!(is_denied(&mut ann, "set role team").await);
     root.ok("alter role ann inherit; revoke inherit option for team from ann").await;

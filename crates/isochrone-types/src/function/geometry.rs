@@ -1,6 +1,6 @@
 //! Operators, functions and subscripts of the geometric types. Nodes of cluster version 3 lack the tables here.
 //!
-//! Failure: 22003 when finite figures give an infinite result, 22012 for a division by the origin.
+//! Failure: 22003 when finite figures give an infinite result or a product underflows, 22012 for a division by the origin.
 
 use super::args::{check_room, int4};
 use super::packed::{BOX, CIRCLE, LSEG, POINT};
@@ -48,6 +48,11 @@ fn checked(result: Datum, args: &[Datum]) -> Result<Datum> {
     Ok(result)
 }
 
+/// 22003 if it underflows.
+fn product(a: f64, b: f64) -> Result<f64> {
+    numbers::checked(a * b, false, a == 0.0 || b == 0.0)
+}
+
 /// The point; NULL if it is not the only one, or has an undefined coordinate.
 fn defined_if(is_unique: bool, p: Point) -> Result<Datum> {
     if is_unique && !p.x.is_nan() && !p.y.is_nan() { point(p) } else { Ok(Datum::Null) }
@@ -57,6 +62,11 @@ fn defined_if(is_unique: bool, p: Point) -> Result<Datum> {
 fn transform<const OP: char>(a: &[Datum], _: &EvalContext<'_>) -> Result<Datum> {
     let by = Point::of(&a[1]);
     let (norm, scale) = (by.x * by.x + by.y * by.y, by.x.hypot(by.y));
+    if matches!(OP, '*' | '/') {
+        let divisor = [by.x, by.y].map(|factor| (factor, factor)).into_iter().filter(|_| OP == '/');
+        let factors = coordinates(bytes(&a[0])).into_iter().flat_map(|n| [(n, by.x), (n, by.y)]);
+        divisor.chain(factors).try_for_each(|(a, b)| product(a, b).map(drop))?;
+    }
     if OP == '/' && norm == 0.0 {
         return Err(Error::division_by_zero());
     }
@@ -311,8 +321,8 @@ pub(super) const OPERATORS: &[Sig] = &[
 ];
 
 pub(super) const FUNCTIONS: &[Sig] = &[
-    row!("area", F8, |r: BOX| r.area()),
-    row!("area", F8, |o: CIRCLE| o.area()),
+    row!("area", F8, |r: BOX| product(r.width(), r.height())?),
+    row!("area", F8, |o: CIRCLE| product(o.radius, o.radius).map(|_| o.area())?),
     row!("area", F8, |g: PATH| g.is_closed.then(|| g.area())),
     row!("bound_box", BOX, |r: BOX, q: BOX| rectangle(Rectangle::around(&[r.high, r.low, q.high, q.low]))?),
     row!("center", POINT, |r: BOX| point(r.center())?),
