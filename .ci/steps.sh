@@ -83,6 +83,8 @@ table() {
   row failures-3 90 binary judge failures/drill --nodes 3
   row failures-5 150 binary judge failures/drill --nodes 5
   row online-rewrite 30 binary judge failures/rewrite --rows 1000000
+  row residency 30 binary isolated regions/residency
+  row regions 30 binary isolated ../bench/regions
   row full-load 25 binary judge failures/full_load
   row simulation 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 20 \
     --cpu-seconds $((300 * factor))

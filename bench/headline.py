@@ -31,6 +31,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from systems import System, isochrone, number, postgres
+from tpcc.workload import MIX, TABLES, Tpcc
 
 from harness.checks import until
 from harness.nodes import BINARY
@@ -40,26 +41,6 @@ SHARDS = 10
 REST_SECONDS = 20
 CLIENTS_PER_NODE = 10
 LEVELS = ["read committed", "serializable"]
-TPCC = Path(__file__).resolve().parent / "tpcc"
-TPCC_TABLES = [
-    "warehouse",
-    "district",
-    "customer",
-    "history",
-    "orders",
-    "new_order",
-    "order_line",
-    "item",
-    "stock",
-]
-TPCC_MIX = [
-    "new_order@4455",
-    "unused_item@45",
-    "payment@4300",
-    "order_status@400",
-    "delivery@400",
-    "stock_level@400",
-]
 COLUMNS = "Workload|System|Per second|Ratio|Retries|CPU, µs|Log entries|Messages|System calls|Bytes written"
 
 # The command that puts load on one port.
@@ -230,25 +211,11 @@ class Benchmark:
             require(system, f"count(*) = {rows} FROM sbtest1")
 
     def tpcc(self) -> None:
-        warehouses, customers, source = self.options.warehouses, self.options.customers, self.systems[0]
-        sizes = {
-            "warehouses": warehouses,
-            "items": self.options.items,
-            "customers": customers,
-            "names": min(customers // 3, 1000),
-            "delivered": customers * 7 // 10,
-        }
-
-        def shell(function: str, *arguments: str) -> str:
-            variables = [f"{name.upper()}={value}" for name, value in sizes.items()]
-            script = f'. "$0" && {function}'
-            return run("env", *variables, "bash", "-c", script, str(TPCC / "transactions.sh"), *arguments)
+        warehouses, source = self.options.warehouses, self.systems[0]
+        tpcc = Tpcc(warehouses, self.options.items, self.options.customers)
 
         def run_file(system: System, file: str) -> str:
-            variables = {**sizes, "last_name": shell("last_name name")}
-            return run(
-                *system.psql(*(f"-v{name}={value}" for name, value in variables.items()), f"-f{TPCC / file}")
-            )
+            return run(*system.psql(*tpcc.file(file)))
 
         for system in self.systems:
             run_file(system, "schema.sql")
@@ -256,7 +223,7 @@ class Benchmark:
         # PostgreSQL would scan the small tables, which at SERIALIZABLE makes unrelated transactions conflict.
         source.sql("ALTER ROLE root SET enable_seqscan = off")
         with tempfile.TemporaryDirectory() as work:
-            for table in TPCC_TABLES:
+            for table in TABLES:
                 source.sql(rf"\copy {table} TO '{work}/rows'")
                 for system in self.systems[1:]:
                     if table not in ("history", "item"):
@@ -265,9 +232,9 @@ class Benchmark:
             for system in self.systems:
                 system.sql("VACUUM ANALYZE")
             for level in LEVELS:
-                shell('cd "$1" && write_scripts "$2"', work, level)
+                tpcc.write_scripts(work, level)
                 self.compare(
-                    f"TPC-C, {level}", self.pgbench_driver([f"-f{work}/{each}" for each in TPCC_MIX])
+                    f"TPC-C, {level}", self.pgbench_driver([f"-f{work}/{each}" for each in MIX])
                 )
         source.sql("ALTER ROLE root RESET enable_seqscan")
         for system in self.systems:

@@ -262,7 +262,7 @@ def idle(shards=10_000):
 
 def regions(samples=11):
     for n in 1, 2, 3:
-        delay(cluster.port("proxy", n), cluster.port("cluster", n), 0.05)
+        delay(cluster.port("proxy", n), cluster.port("cluster", n), lambda _: 0.05)
         cluster.flags = ["--advertise", cluster.address("proxy", n), "--locality", f"region=r{n}"]
         start(n)
     sql("SET CLUSTER SETTING lease_preferences = '[[+region=r1]]'")

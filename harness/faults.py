@@ -23,7 +23,10 @@ def cut_link(one: int, other: int) -> Iterator[None]:
     """Silently drops the packets between two hosts, by sending them to a hardware address that nobody has."""
     with contextlib.ExitStack() as stack:
         for source, target in (one, other), (other, one):
-            table, entry = ("ip", "-n", f"n{source}", "neighbour"), (HOST.format(n=target), "dev", "eth")
+            table, entry = (
+                ("ip", "-n", f"n{source}", "neighbour"),
+                (HOST.format(n=target), "dev", "eth"),
+            )
             run(*table, "replace", *entry, "lladdr", "02:00:00:00:00:00")
             stack.callback(run, *table, "delete", *entry)
         yield
@@ -34,7 +37,11 @@ def drop_packets(source: int, target: int, bytes_max: int = 0) -> Iterator[None]
     """Drops the packets of one direction that exceed a size, as they arrive. Needs nftables."""
     nft, table = ("ip", "netns", "exec", f"n{target}", "nft"), f"table ip from{source}"
     rule = f"ip saddr {HOST.format(n=source)} meta length > {bytes_max} drop"
-    run(*nft, "-f-", input=f"{table} {{ chain arrivals {{ type filter hook input priority 0; {rule}; }}; }}")
+    run(
+        *nft,
+        "-f-",
+        input=f"{table} {{ chain arrivals {{ type filter hook input priority 0; {rule}; }}; }}",
+    )
     try:
         yield
     finally:
@@ -50,7 +57,8 @@ def drop_large_packets(one: int, other: int, bytes_max: int) -> Iterator[None]:
 
 @contextlib.contextmanager
 def intermittent(
-    fault: Callable[[], contextlib.AbstractContextManager[None]], periods: Sequence[tuple[float, float]]
+    fault: Callable[[], contextlib.AbstractContextManager[None]],
+    periods: Sequence[tuple[float, float]],
 ) -> Iterator[None]:
     """Cycles through the periods, each of so many seconds with the fault and so many without it."""
     stop = threading.Event()
@@ -71,19 +79,38 @@ def intermittent(
             thread.result()
 
 
-def delay(port: int, target: int, seconds: float) -> None:
-    """Until the script ends, forwards a port of loopback to another, so much later in each direction."""
+def delay(port: int, target: int, seconds: Callable[[bytes], float]) -> None:
+    """Until the script ends, forwards a port of loopback to another, so much later in each direction.
 
-    async def pipe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    The delay may depend on the caller's first bytes, in which a node names its address.
+    """
+
+    async def pipe(
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        greeting: bytes,
+        data: bytes,
+    ) -> None:
+        def write(data: bytes) -> None:
+            if not writer.is_closing():
+                writer.write(data)
+
+        due = 0.0
         with contextlib.suppress(OSError):
-            while data := await reader.read(1 << 16):
-                loop.call_later(seconds, writer.write, data)
-        loop.call_later(seconds, writer.close)
+            while data := data or await reader.read(1 << 16):
+                due = max(due + 1e-6, loop.time() + seconds(greeting))
+                loop.call_at(due, write, data)
+                data = b""
+        loop.call_at(due + 1e-6, writer.close)
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             there = await asyncio.open_connection("127.0.0.1", target)
-            await asyncio.gather(pipe(reader, there[1]), pipe(there[0], writer))
+            greeting = await reader.read(1 << 16)
+            await asyncio.gather(
+                pipe(reader, there[1], greeting, greeting),
+                pipe(there[0], writer, greeting, b""),
+            )
         except OSError:
             writer.close()
 
@@ -97,8 +124,19 @@ class SlowDisks:
 
     def __init__(self, work: Path) -> None:
         self.work, self.library = work, work / "slow_syncs.so"
-        run("cc", "-shared", "-fPIC", "-o", self.library, Path(__file__).with_name("slow_syncs.c"))
-        self.wrapper = "env", f"LD_PRELOAD={self.library}", f"SYNC_DELAY_FILE={work}/sync-delay{{n}}"
+        run(
+            "cc",
+            "-shared",
+            "-fPIC",
+            "-o",
+            self.library,
+            Path(__file__).with_name("slow_syncs.c"),
+        )
+        self.wrapper = (
+            "env",
+            f"LD_PRELOAD={self.library}",
+            f"SYNC_DELAY_FILE={work}/sync-delay{{n}}",
+        )
 
     @contextlib.contextmanager
     def slow(self, node: int, pid: int, delay_ms: int) -> Iterator[None]:

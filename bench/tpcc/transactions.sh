@@ -1,5 +1,5 @@
 # The five transactions of TPC-C (clauses 2.4 to 2.8). Each function prints a script for pgbench, which has neither loops nor
-# strings of its own. The scripts need `-M prepared` or `-M extended`. Sourced by headline.py, which sets the sizes.
+# strings of its own. The scripts need `-M prepared` or `-M extended`. Sourced by workload.py, which sets the sizes.
 
 write_scripts() { # isolation level
   local begin="BEGIN ISOLATION LEVEL $1" script

@@ -17,6 +17,7 @@ mod notices;
 mod placement;
 mod reads;
 mod regions;
+mod residency;
 mod round_trips;
 mod seeded;
 mod sequences;
