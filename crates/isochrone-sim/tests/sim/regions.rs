@@ -18,6 +18,37 @@ fn plain_reads_and_writes_stay_in_their_region() {
     assert_eq!(costs::of_statements(1, &schema, &statements), Ok(vec![0, 0, 2]));
 }
 
+/// The table in `docs/regions.md`, with all features in one database.
+#[test]
+fn a_client_at_home_waits_for_few_far_round_trips() {
+    let schema = [
+        r#"ALTER DATABASE isochrone PRIMARY REGION "1""#,
+        r#"ALTER DATABASE isochrone ADD REGION "0""#,
+        r#"ALTER DATABASE isochrone ADD REGION "2""#,
+        "CREATE TABLE products (id int PRIMARY KEY) LOCALITY GLOBAL",
+        "CREATE TABLE users (email text PRIMARY KEY) LOCALITY REGIONAL BY ROW",
+        "CREATE TABLE invoices (id serial PRIMARY KEY, product int REFERENCES products)",
+        "INSERT INTO products VALUES (1)",
+        "SELECT pg_create_logical_replication_slot('reader', 'pgoutput')",
+    ];
+    let wanted = [
+        ("SELECT * FROM products WHERE id = 1", 0),
+        ("INSERT INTO invoices (product) VALUES (1)", 0),
+        ("SELECT * FROM products AS OF SYSTEM TIME '-5s' WHERE id = 1", 0),
+        ("NOTIFY news", 0),
+        ("SELECT pg_advisory_xact_lock({n})", 0),
+        ("CREATE TEMPORARY TABLE scratch{n} AS TABLE invoices", 0),
+        ("INSERT INTO users VALUES ('user{n}')", 2),
+        ("SELECT * FROM users WHERE email = 'user0'", 0),
+        ("ALTER TABLE invoices ADD COLUMN c{n} int", 5),
+        ("CREATE TABLE t{n} (id int PRIMARY KEY)", 5),
+        ("CREATE INDEX ON invoices (c{n})", 11),
+    ];
+    let statements = wanted.map(|(statement, _)| statement);
+    let trips = costs::of_statements(1, &schema, &statements).unwrap();
+    assert_eq!(Vec::from_iter(statements.into_iter().zip(trips)), wanted);
+}
+
 #[test]
 fn a_marked_row_is_found_abroad_unless_it_is_pinned() {
     let schema = [
