@@ -60,7 +60,10 @@ const JOURNAL_OF_A_TABLE: [u8; 4] = [0xff; 4];
 /// The table id of consumer groups and of Kafka's transactions.
 pub const COORDINATION: u32 = u32::MAX - 2;
 /// Index ids from here on hold a table's statistics, marks or partitions.
-const FIRST_RESERVED_INDEX: u32 = u32::MAX - 1;
+const FIRST_RESERVED_INDEX: u32 = REGIONAL_MARKS;
+/// The index id of the foreign-key marks of a table that is regional by row. Other tables have theirs under the
+/// id of partitions, where no shard can be split.
+pub const REGIONAL_MARKS: u32 = u32::MAX - 2;
 /// The index id under which the partitions of a topic lie.
 const PARTITIONS: u32 = u32::MAX;
 /// What follows the key of a partition in the keys of its inbox, where transactions leave records for it.

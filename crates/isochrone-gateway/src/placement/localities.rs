@@ -21,8 +21,6 @@ use crate::database::Database;
 
 /// The target of ZL1. No table has these oids, and a secondary index has no journal, so it has no keys.
 const NO_INDEX: Target = Target::Index(TableRef { database: u32::MAX, oid: 0 }, 1);
-/// In place of an index id, in the marks of foreign keys.
-const MARKS: u32 = u32::MAX;
 /// The voters of a shard where no setting says otherwise.
 const VOTERS: usize = 3;
 
@@ -58,8 +56,10 @@ impl Database {
 
 /// The keys of the region with this oid, in a table that is regional by row.
 pub(crate) fn region_spans(table: &TableDescriptor, region: u32) -> Vec<KeyRange> {
-    let ids =
-        table.named_indexes().map(|index| index.id).chain((!table.foreign_keys.is_empty()).then_some(MARKS));
+    let ids = table
+        .named_indexes()
+        .map(|index| index.id)
+        .chain((!table.foreign_keys.is_empty()).then_some(keyspace::REGIONAL_MARKS));
     let span = |id| table.primary.partitions.region_span(&keyspace::index_prefix(table.table_id, id), region);
     ids.filter_map(span).collect()
 }

@@ -316,7 +316,8 @@ impl Link {
     pub fn marks(&self, parent_key: &Key) -> Key {
         let mut hash = Fnv64::default();
         hash.update(parent_key);
-        [&index_prefix(self.child.table_id, MARKS), &hash.finish().to_be_bytes()[..]].concat()
+        let index = if self.child.is_by_row() { isochrone_base::keyspace::REGIONAL_MARKS } else { MARKS };
+        [&index_prefix(self.child.table_id, index), &hash.finish().to_be_bytes()[..]].concat()
     }
 
     /// 23503, in the words for the side that was changed.
