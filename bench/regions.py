@@ -58,10 +58,12 @@ def load(cluster: Regions, tpcc: Tpcc, goal: str) -> None:
             if warehouse
             else "SET LOCALITY GLOBAL"
         ]
+        if table == "history":
+            changes.insert(0, "ADD h_id uuid PRIMARY KEY DEFAULT gen_random_uuid()")
         if warehouse:
             region = f"CASE {warehouse} % {len(REGIONS)} {cases} END"
             changes.insert(
-                0, f"ADD region text NOT NULL GENERATED ALWAYS AS ({region}) STORED"
+                -1, f"ADD region text NOT NULL GENERATED ALWAYS AS ({region}) STORED"
             )
         cluster.sql(1, *(f"ALTER TABLE {table} {change}" for change in changes))
     cluster.psql(1, *tpcc.file("load.sql"))
