@@ -308,6 +308,15 @@ impl Attempt {
             if is_whole { target.is_none_or(|oid| !self.db.has_zones(oid)) } else { target == Some(oid) };
         let zones_of = (restored.same_cluster && inherits).then_some(oid);
         let database = zones_of.or(target).unwrap_or(0);
+        if restored.same_cluster
+            && !inherits
+            && !self.db.has_zones(database)
+            && let Some(table) = catalog.tables().find(|table| self.db.has_strict_zone(oid, table.oid))
+        {
+            let message = format!("table \"{}\" is pinned, and this database has no zone", table.name);
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Restore it in its own database, or configure the zone of this one."));
+        }
         let own_ids = || catalog.tables().map(|table| table.table_id).filter(|id| *id != 0);
         let (mut declared, mut others) = (Declared::default(), Vec::from_iter(large_objects));
         let mut placed = catalog.clone();

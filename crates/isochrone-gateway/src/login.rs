@@ -64,7 +64,7 @@ impl Database {
         let stored = |source, role, database| root.roles.settings(role, database).map(from(source));
         let of_sessions = defaults.cluster.iter().filter(|set| set.0 != defaults::cluster::GRACE_PERIOD);
         let cluster = of_sessions.cloned().map(from("configuration file"));
-        let first = defaults.first_database.iter().cloned().filter(|_| oid == root.database);
+        let first = defaults.first_database.iter().filter(|_| oid == root.database).cloned();
         let defaults: Vec<_> = cluster
             .chain(stored("global", all, 0))
             .chain(first.map(from("database")))

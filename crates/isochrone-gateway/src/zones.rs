@@ -105,7 +105,42 @@ impl Database {
     ) -> Result<(), Error> {
         let copy =
             |of: TableRef| (of == TableRef { database, oid: from }).then_some(TableRef { database, oid: to });
-        self.copy_zones(|target| in_other_table(target, copy)).await
+        self.copy_zones(|target| in_other_table(target, copy)).await?;
+        self.keep_parents_zone(database, from, to).await
+    }
+
+    /// Gives the table `to` the zone that the partition `from` has of its parents, if that is strict.
+    pub async fn keep_parents_zone(
+        self: &Arc<Database>,
+        database: u32,
+        from: u32,
+        to: u32,
+    ) -> Result<(), Error> {
+        let Some(settings) = self.strict_settings() else { return Ok(()) };
+        let (catalog, zone_of) =
+            (self.catalog().current().of(database), |oid| Target::Table(TableRef { database, oid }));
+        let above =
+            catalog.table_by_oid(from).into_iter().flat_map(|e| catalog.partition_ancestors(&e.table));
+        let zones = Vec::from_iter([from].into_iter().chain(above.map(|table| table.oid)).map(zone_of));
+        if !zones[1..].iter().any(|zone| settings.is_strict(*zone)) {
+            return Ok(());
+        }
+        let value = |name| zones.iter().find_map(|zone| settings.get(*zone, name)).map(str::to_owned);
+        self.configure_zone(zone_of(to), &ZONE_SETTINGS.map(|(name, _)| (name.to_owned(), value(name)))).await
+    }
+
+    /// Was the table, or its database, pinned by a zone? The table may have been dropped since.
+    pub fn has_strict_zone(&self, database: u32, oid: u32) -> bool {
+        let table = TableRef { database, oid };
+        let Some(settings) = self.strict_settings() else { return false };
+        let catalog = self.catalog().current().of(table.database);
+        let above =
+            catalog.table_by_oid(table.oid).into_iter().flat_map(|e| catalog.partition_ancestors(&e.table));
+        let oids = Vec::from_iter(above.map(|parent| parent.oid).chain([table.oid]));
+        let covers = |of: TableRef| (of.database == table.database && oids.contains(&of.oid)).then_some(of);
+        let is_its =
+            |zone| zone == Target::Database(table.database) || in_other_table(zone, covers).is_some();
+        settings.zones().into_iter().any(|zone| settings.is_strict(zone) && is_its(zone))
     }
 
     async fn copy_zones(

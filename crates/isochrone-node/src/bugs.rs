@@ -2,6 +2,7 @@
 
 isochrone_base::bugs! {
     "single-node-gets-lanes" [PL7] "a single node spreads a table without a primary key";
+    "minority-gets-new-storage" [ZR5] "new pinned storage commits on the one node that is left of its region";
     "leader-adds-any-member" [ZR2 SIM94] "a late order moves a pinned shard to another region";
     "compressed-load-is-not-paced" [TH10] "a load that compresses well counts as a small write";
     "log-truncated-unflushed" [SIM4 SIM8] "the log forgets what no flush holds";

@@ -143,7 +143,9 @@ impl Survey {
         let may_stay =
             |node: &NodeId| self.admits(shard, *node) || self.nodes[node].locality.widest().is_none();
         let left = Vec::from_iter(voters.iter().copied().filter(may_stay));
-        let home = self.nodes_of(zone);
+        // A dead node counts until it is removed, since it may return.
+        let members = self.nodes.iter().filter(|(_, node)| node.intent.is_none());
+        let home = Vec::from_iter(members.filter(|(_, n)| zone.admits(&n.locality)).map(|(id, _)| *id));
         let is_ready = |node: &NodeId| left.contains(node) && self.nodes[node].health == Health::Live;
         let is_whole = self.policy.zone_boundary(&shard.at.ranges).is_none();
         (left.len() < voters.len() && is_whole && !home.is_empty() && home.iter().all(is_ready))

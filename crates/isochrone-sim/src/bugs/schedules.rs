@@ -277,6 +277,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("copy-forgets-its-zones", crate::script::regions::placing::copied_database),
     ("replicas-stay-abroad", crate::script::regions::placing::existing_rows),
     ("moves-ignore-strict-constraints", crate::script::regions::placing::dead_replica),
+    ("minority-gets-new-storage", crate::script::regions::placing::minority_is_left),
     ("leader-adds-any-member", crate::script::regions::placing::late_order),
     ("region-check-trusts-locks", crate::script::regions::localities::lost_claim),
     ("region-check-keeps-its-claim", crate::script::regions::localities::race_for_one_key),

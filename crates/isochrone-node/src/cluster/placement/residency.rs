@@ -10,6 +10,8 @@
 //! key. A leader counts a node as a holder before it reads the policy for it. So either the answer names the
 //! node, or that policy is read after the writer knew the key's zone. A plan of the controller may be older.
 //!
+//! Invariant ZR5: empty keys move only to a majority of the voters that their zone can have.
+//!
 //! Failure: a write whose keys cannot be placed within [`PLACE_WAIT_MAX`] fails, and has stored nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -321,6 +323,11 @@ impl Cluster {
         let voters = first_voters(survey, zone, &at.members.voters);
         if voters.is_empty() {
             return Err(Error::NoSuch("no node that meets the constraints is available".into()));
+        }
+        // Fewer voters would acknowledge commits that the zone's other shards could not (ZR5).
+        let members = survey.nodes.values().filter(|n| n.intent.is_none() && zone.admits(&n.locality));
+        if 2 * voters.len() <= zone.replicas.min(members.count()) && !bank::has("minority-gets-new-storage") {
+            return Err(Error::Unavailable("most nodes that meet the constraints are unavailable".into()));
         }
         if survey.nodes.values().any(|node| node.volatile) {
             return Err(Error::NoSuch("shards cannot move while a node keeps its rows in memory".into()));

@@ -190,6 +190,19 @@ pub fn region_is_down(seed: u64) -> Result<String, String> {
     outcome.err().ok_or_else(|| "the row was written".to_owned())
 }
 
+/// ZR5: a write to new storage fails while two of its region's three nodes are down.
+pub fn minority_is_left(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_guarded(seed, 3)?;
+    stage.run_guarded(&[TABLE, "ALTER TABLE t {pin}", "CREATE TABLE unpinned (id int PRIMARY KEY)"])?;
+    stage.balanced()?;
+    [5, 8].into_iter().for_each(|node| stage.kill(NodeId(node)));
+    stage.wait(AFTERMATH)?;
+    match stage.run_guarded(&["BEGIN", "TRUNCATE t", "INSERT INTO t VALUES (1, '{marker}')", "COMMIT"]) {
+        Err(refusal) if refusal.contains("most nodes that meet the constraints") => Ok(()),
+        other => Err(format!("ZR5: with one node of three, a write gives {other:?}")),
+    }
+}
+
 /// ZR3: a load stays in its zone while its transaction is open. Gives the number of records of detached keys
 /// after its rollback, and a minute later.
 pub fn aborted_load(seed: u64) -> Result<[usize; 2], String> {

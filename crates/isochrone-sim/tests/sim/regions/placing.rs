@@ -166,6 +166,27 @@ fn storage_that_begins_in_its_zone_costs_no_far_trip() {
 }
 
 #[test]
+fn new_storage_needs_a_majority_of_its_region() {
+    assert_eq!(placing::minority_is_left(1), Ok(()));
+}
+
+#[test]
+fn a_partition_keeps_its_parents_pin_when_it_is_copied_or_detached() {
+    let schema = [
+        "CREATE TABLE t (id int PRIMARY KEY, name text) PARTITION BY LIST (id)",
+        "CREATE TABLE part PARTITION OF t FOR VALUES IN (1)",
+        PIN_TABLE,
+        INSERT,
+    ];
+    let statements = [
+        "RESTORE TABLE part AS copy AS OF SYSTEM TIME '-1s'",
+        "ALTER TABLE t DETACH PARTITION part",
+        "SELECT count(*) FROM part NATURAL JOIN copy",
+    ];
+    stays_home(&schema, &statements, 1);
+}
+
+#[test]
 fn a_dead_replica_is_not_replaced_abroad() {
     assert_eq!(placing::dead_replica(1), Ok(()));
 }
