@@ -404,9 +404,6 @@ impl DdlContext<'_> {
     }
 
     pub(crate) fn remove_table_row(&mut self, oid: u32) -> Result<(), Error> {
-        if let Ok(table) = self.table(oid) {
-            tables::locality::warn_of_journals(self, &table);
-        }
         self.edit_temporary(|schema| _ = schema.on_commit.remove(&oid));
         self.remove_row(oid, |c| c.remove_table(oid))
     }

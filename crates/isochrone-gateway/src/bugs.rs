@@ -47,6 +47,7 @@ isochrone_base::bugs! {
     "new-gateway-keeps-no-journal" [SIM45] "a gateway that starts does not look for slots";
     "slot-begins-during-a-leap" [SIM45] "a slot's journals begin only after a leap of the clock";
     "journal-ignores-zones" [SIM94] "the journal of a pinned table lies in the zone of its database";
+    "dropped-table-loses-its-journals" [SIM94] "the journals of a dropped regional table move to the primary region";
     "journal-precedes-its-zone" [SIM94] "rows are journaled before the locality of their table is committed";
     "moved-row-is-one-entry" [SIM94] "the journal of a row's new partition gets its old values";
     "departure-names-a-pinned-key" [SIM94] "the mark that a moved row leaves behind has its new key";

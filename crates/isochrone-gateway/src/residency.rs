@@ -93,9 +93,25 @@ impl Database {
     /// catalog of one database. It reads and writes nothing.
     pub fn declare(&self, catalog: &CatalogSnapshot, table_ids: impl IntoIterator<Item = u32>) -> Declared {
         let Some(coverage) = self.coverage(catalog) else { return Declared::default() };
-        let is_known = |id: &u32| catalog.everywhere().any(|catalog| catalog.table_by_key_id(*id).is_some());
-        let spans = |id| self.declare_spans(id, coverage.divide(&keyspace::table_range(id)));
-        Declared(table_ids.into_iter().filter(is_known).filter_map(spans).collect())
+        let (root, mut all) = (self.catalog().current(), Vec::new());
+        for table_id in table_ids {
+            let found = catalog.everywhere().find_map(|c| Some((c, c.table_by_key_id(table_id)?.table.oid)));
+            let Some((catalog, oid)) = found else { continue };
+            all.extend(self.declare_spans(table_id, None, coverage.divide(&keyspace::table_range(table_id))));
+            if catalog.regions().is_some() && root.of(catalog.database).table_by_oid(oid).is_none() {
+                let journals = KeyRange::prefix(&keyspace::journal_prefix(catalog.database, &[oid]));
+                let owner = Owner::Journals { oid, table_id };
+                all.extend(self.declare_spans(table_id, Some(owner), coverage.divide(&journals)));
+            }
+        }
+        Declared(all)
+    }
+
+    /// Has a schema change declared the journals that begin with this key?
+    pub(crate) fn has_declared_journals(&self, prefix: &[u8]) -> bool {
+        let declared = lock(&self.schema.places.declared);
+        let mut all = declared.get(&keyspace::JOURNALS).into_iter().flatten().filter_map(Weak::upgrade);
+        all.any(|own| own.spans.iter().any(|(record, _)| record.keys.range.start.starts_with(prefix)))
     }
 
     /// The same for a definition that the catalog of its database does not have yet.
@@ -115,21 +131,28 @@ impl Database {
         }
         let values = self.policy().settings.values_of([Target::Database(database)]);
         let keys = Detached { range: keyspace::table_range(table_id), values };
-        Declared(Vec::from_iter(self.declare_spans(table_id, vec![keys])))
+        Declared(Vec::from_iter(self.declare_spans(table_id, None, vec![keys])))
     }
 
-    fn declare_spans(&self, table_id: u32, all: Vec<Detached>) -> Option<Arc<Declaration>> {
+    /// `journals`: the keys are not the table's own, but those of its journals.
+    fn declare_spans(
+        &self,
+        table_id: u32,
+        journals: Option<Owner>,
+        all: Vec<Detached>,
+    ) -> Option<Arc<Declaration>> {
         if keyspace::TEMPORARY_TABLES.contains(&table_id) || bank::has("new-storage-is-not-declared") {
             return None;
         }
         let (policy, root, mut spans) = (self.policy(), self.catalog().current(), Vec::new());
         for keys in all {
             let zone = policy.zone_with(&keys.values);
-            let (owner, residency) = (Owner::of(&root, &keys.range), zone.residency());
+            let owner = journals.unwrap_or_else(|| Owner::of(&root, &keys.range));
+            let residency = zone.residency();
             // Keys of the committed catalog keep their strict constraints until the change commits.
             let is_covered = policy.zones_in(&keys.range).all(|(_, now)| match owner {
                 Owner::Table => false,
-                Owner::Index(_) => now.is_strict() && now.residency() == residency,
+                Owner::Index(_) | Owner::Journals { .. } => now.is_strict() && now.residency() == residency,
                 Owner::Catalog => now.is_strict(),
             });
             if zone.is_strict() && !is_covered {
@@ -147,7 +170,10 @@ impl Database {
             all.retain(|declaration| declaration.strong_count() > 0);
             !all.is_empty()
         });
-        declared.entry(table_id).or_default().push(Arc::downgrade(&new));
+        declared
+            .entry(journals.map_or(table_id, |_| keyspace::JOURNALS))
+            .or_default()
+            .push(Arc::downgrade(&new));
         Some(new)
     }
 }

@@ -158,10 +158,9 @@ fn value_of(ctx: &DdlContext<'_>, column: &ColumnDescriptor, region: &str) -> Re
     })
 }
 
-/// Before a table is dropped, or is no longer regional by row. Its journals then lose the zones of its regions.
-pub(crate) fn warn_of_journals(ctx: &mut DdlContext<'_>, table: &TableDescriptor) {
-    let is_regional = matches!(table.locality, TableLocality::Region(_) | TableLocality::ByRow);
-    if is_regional && Journal::of(ctx.db, ctx.database.oid).is_some() {
+/// Before a table is no longer regional by row. Its journals then lose the zones of its regions.
+fn warn_of_journals(ctx: &mut DdlContext<'_>, table: &TableDescriptor) {
+    if Journal::of(ctx.db, ctx.database.oid).is_some() {
         let message = format!(
             "the changes of \"{}\" that slots still keep are no longer pinned to their region",
             table.name

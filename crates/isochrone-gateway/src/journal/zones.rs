@@ -29,13 +29,14 @@ pub(super) fn owner(db: &Database, catalog: &CatalogSnapshot, table: &TableDescr
 }
 
 /// Has the transaction pinned the parts of this owner in a way that the cluster does not know yet? A locality
-/// counts only from its commit, so they would be stored elsewhere.
+/// counts only from its commit, so they would be stored elsewhere, unless they are those of a new table (ZR3).
 pub(super) fn is_uncommitted(db: &Database, catalog: &CatalogSnapshot, owner: u32) -> bool {
     let (own, committed) = (db.policy_under(catalog), db.policy());
     !Arc::ptr_eq(&own, &committed) && !bank::has("journal-precedes-its-zone") && {
         let parts = KeyRange::prefix(&keyspace::journal_prefix(catalog.database, &[owner]));
         let mut keys = own.boundaries(&parts).chain(committed.boundaries(&parts)).chain([&parts.start]);
         keys.any(|key| !committed.zone(key).is_within(own.zone(key)))
+            && !db.has_declared_journals(&parts.start)
     }
 }
 

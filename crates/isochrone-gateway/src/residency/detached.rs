@@ -40,6 +40,8 @@ pub(crate) enum Owner {
     Index(u32),
     /// It has the keys, and a schema change is about to pin them. That counts where they are not pinned yet.
     Catalog,
+    /// The table with this oid, whose journals they are. They stay at least as long as its dropped storage.
+    Journals { oid: u32, table_id: u32 },
 }
 
 fn table_of<'a>(root: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a TableDescriptor> {
@@ -75,9 +77,10 @@ impl Record {
         let mut out = Vec::new();
         put_ts(&mut out, self.since);
         let owner = match self.owner {
-            Owner::Table => [0, 0],
-            Owner::Index(id) => [1, id],
-            Owner::Catalog => [2, 0],
+            Owner::Table => vec![0, 0],
+            Owner::Index(id) => vec![1, id],
+            Owner::Catalog => vec![2, 0],
+            Owner::Journals { oid, table_id } => vec![3, oid, table_id],
         };
         owner.into_iter().for_each(|number| put_u64(&mut out, number.into()));
         put_bytes(&mut out, &self.keys.range.end);
@@ -94,6 +97,7 @@ impl Record {
             [0, _] => Owner::Table,
             [1, id] => Owner::Index(id),
             [2, _] => Owner::Catalog,
+            [3, oid] => Owner::Journals { oid, table_id: r.u32()? },
             _ => return Err(DecodeError::Invalid("owner of detached keys")),
         };
         let range = KeyRange::new(start.to_vec(), r.key()?);
@@ -105,15 +109,23 @@ impl Record {
     }
 
     fn table_id(&self) -> u32 {
-        keyspace::table_of(&self.keys.range.start).unwrap_or(0)
+        match self.owner {
+            Owner::Journals { table_id, .. } => table_id,
+            _ => keyspace::table_of(&self.keys.range.start).unwrap_or(0),
+        }
     }
 
     /// Has the catalog its keys?
     fn is_in(&self, root: &CatalogSnapshot) -> bool {
-        table_of(root, &self.keys.range.start).is_some_and(|table| match self.owner {
-            Owner::Index(id) => table.indexes.iter().any(|index| index.id == id),
-            Owner::Table | Owner::Catalog => true,
-        })
+        let start = &self.keys.range.start;
+        match self.owner {
+            Owner::Table | Owner::Catalog => table_of(root, start).is_some(),
+            Owner::Index(id) => table_of(root, start).is_some_and(|t| t.indexes.iter().any(|i| i.id == id)),
+            Owner::Journals { oid, .. } => root.everywhere().any(|catalog| {
+                catalog.table_by_oid(oid).is_some()
+                    && start.starts_with(&keyspace::journal_prefix(catalog.database, &[oid]))
+            }),
+        }
     }
 }
 
@@ -166,14 +178,29 @@ impl Database {
         for (table_id, index) in dropped {
             let prefix =
                 index.map_or(keyspace::table_prefix(table_id), |id| keyspace::index_prefix(table_id, id));
-            if table_of(before, &prefix).is_none() {
+            let mut catalogs = before.everywhere();
+            let Some((catalog, entry)) = catalogs.find_map(|c| Some((c, c.table_by_key_id(table_id)?)))
+            else {
                 continue;
+            };
+            let mut prefixes = vec![(prefix, index.map_or(Owner::Table, Owner::Index))];
+            // A zone that was configured outlives its table, but a locality does not.
+            if index.is_none()
+                && catalog.regions().is_some()
+                && !bank::has("dropped-table-loses-its-journals")
+            {
+                let oid = entry.table.oid;
+                prefixes.push((
+                    keyspace::journal_prefix(catalog.database, &[oid]),
+                    Owner::Journals { oid, table_id },
+                ));
             }
-            let all = coverage.divide(&KeyRange::prefix(&prefix));
-            for keys in all.into_iter().filter(|keys| policy.zone_with(&keys.values).is_strict()) {
-                let owner = index.map_or(Owner::Table, Owner::Index);
-                let (key, row) = Record { since: self.store().now(), owner, keys }.row();
-                txn.put(key, Some(row)).map_err(kv_error)?;
+            for (prefix, owner) in prefixes {
+                let all = coverage.divide(&KeyRange::prefix(&prefix));
+                for keys in all.into_iter().filter(|keys| policy.zone_with(&keys.values).is_strict()) {
+                    let (key, row) = Record { since: self.store().now(), owner, keys }.row();
+                    txn.put(key, Some(row)).map_err(kv_error)?;
+                }
             }
         }
         Ok(())

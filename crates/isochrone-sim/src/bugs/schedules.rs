@@ -278,6 +278,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("replicas-stay-abroad", crate::script::regions::placing::existing_rows),
     ("moves-ignore-strict-constraints", crate::script::regions::placing::dead_replica),
     ("minority-gets-new-storage", crate::script::regions::placing::minority_is_left),
+    ("dropped-table-loses-its-journals", crate::script::regions::placing::dropped_beside_a_slot),
     ("leader-adds-any-member", crate::script::regions::placing::late_order),
     ("region-check-trusts-locks", crate::script::regions::localities::lost_claim),
     ("region-check-keeps-its-claim", crate::script::regions::localities::race_for_one_key),

@@ -25,6 +25,8 @@ fn a_client_at_home_waits_for_few_far_round_trips() {
         r#"ALTER DATABASE isochrone PRIMARY REGION "1""#,
         r#"ALTER DATABASE isochrone ADD REGION "0""#,
         r#"ALTER DATABASE isochrone ADD REGION "2""#,
+        // Each region has one node.
+        "ALTER DATABASE isochrone CONFIGURE ZONE USING num_replicas = 1",
         "CREATE TABLE products (id int PRIMARY KEY) LOCALITY GLOBAL",
         "CREATE TABLE users (email text PRIMARY KEY) LOCALITY REGIONAL BY ROW",
         "CREATE TABLE invoices (id serial PRIMARY KEY, product int REFERENCES products)",

@@ -316,19 +316,21 @@ pub fn new_storage(seed: u64) -> Result<(), String> {
     ])
 }
 
-/// The journal of a table that is regional by row follows its rows, once the table is committed (JN6).
+/// The journal of a table that is regional by row follows its rows, even in the transaction that creates it.
+/// One that gets its locality later must commit that first (JN6).
 pub fn regional_by_row(seed: u64) -> Result<(), String> {
     const CREATE: &str = "CREATE TABLE rows (k text PRIMARY KEY) LOCALITY REGIONAL BY ROW";
     const INSERT: &str = "INSERT INTO rows (k) VALUES ('{1}')";
     let regions = ["ALTER DATABASE isochrone PRIMARY REGION '0'", "ALTER DATABASE isochrone ADD REGION '1'"];
-    let mut stage = Stage::open_pinned(seed, &[&regions, &[SLOT]])?;
-    match stage.run_marked(&["BEGIN", CREATE, INSERT, "COMMIT"]) {
+    let mut stage = Stage::open_pinned(seed, &[&regions, &[SLOT, "CREATE TABLE old (k text PRIMARY KEY)"]])?;
+    let convert = "ALTER TABLE old SET LOCALITY REGIONAL BY ROW";
+    match stage.run_marked(&["BEGIN", convert, "INSERT INTO old (k) VALUES ('{1}')", "COMMIT"]) {
         Err(why) if why.starts_with("0A000") => {}
         Err(why) => return Err(why),
         Ok(_) => return Err("JN6: rows were journaled before their zone was known".into()),
     }
     let count = "SELECT count(*)::text FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ '{1}'";
-    match stage.run_marked(&[CREATE, INSERT, count])? {
+    match stage.run_marked(&["BEGIN", CREATE, INSERT, "COMMIT", count])? {
         found if found == ["1"] => Ok(()),
         found => Err(format!("JN6: the slot has {found:?} changes")),
     }

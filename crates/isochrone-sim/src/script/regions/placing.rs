@@ -100,6 +100,20 @@ pub fn truncated_partition(seed: u64) -> Result<(), String> {
     of_statements(seed, &schema, &["TRUNCATE t"]).map(drop)
 }
 
+/// ZR3: the journals of a table stay, although its locality has gone with it.
+pub fn dropped_beside_a_slot(seed: u64) -> Result<(), String> {
+    let schema = [
+        r#"ALTER DATABASE isochrone PRIMARY REGION "0""#,
+        r#"ALTER DATABASE isochrone ADD REGION "1""#,
+        r#"CREATE TABLE t (id int PRIMARY KEY, name text) LOCALITY REGIONAL IN "1""#,
+        "CREATE TABLE u (name text PRIMARY KEY) LOCALITY REGIONAL BY ROW",
+        "SELECT pg_create_logical_replication_slot('reader', 'pgoutput')",
+        "INSERT INTO t VALUES (1, '{marker}')",
+        "INSERT INTO u VALUES ('{marker}')",
+    ];
+    of_statements(seed, &schema, &["DROP TABLE t, u"]).map(drop)
+}
+
 /// A copy of a pinned database is pinned too.
 pub fn copied_database(seed: u64) -> Result<(), String> {
     let schema = [

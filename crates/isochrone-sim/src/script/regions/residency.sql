@@ -67,8 +67,10 @@ REINDEX TABLE patients
 CREATE TABLE scans_{n} PARTITION OF scans FOR VALUES IN ({n})
 INSERT INTO scans VALUES ({n}, '{marker}')
 
+BEGIN
 CREATE TABLE new_{n} (name text PRIMARY KEY) LOCALITY REGIONAL IN "{home}"
 INSERT INTO new_{n} SELECT DISTINCT name FROM patients
+COMMIT
 DROP TABLE new_{n}
 
 BEGIN

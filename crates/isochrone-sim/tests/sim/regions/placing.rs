@@ -28,6 +28,7 @@ fn the_schedules_of_the_bank_pass() {
         placing::first_row,
         placing::rewrite,
         placing::truncated_partition,
+        placing::dropped_beside_a_slot,
         placing::copied_database,
         placing::existing_rows,
         placing::late_order,
