@@ -76,10 +76,10 @@ impl Drop for Admission<'_> {
     }
 }
 
-/// A writer's turn to split or move a shard.
-struct Turn<'a>(&'a State, ShardId);
+/// A writer's claim to split or move a shard.
+struct Claim<'a>(&'a State, ShardId);
 
-impl Drop for Turn<'_> {
+impl Drop for Claim<'_> {
     fn drop(&mut self) {
         lock(&self.0.moving).remove(&self.1);
     }
@@ -263,7 +263,7 @@ impl Cluster {
             self.env.timer.sleep(RETRY_PAUSE).await;
             return Ok(None);
         }
-        let _turn = Turn(&self.placing.residency, at.shard);
+        let _claim = Claim(&self.placing.residency, at.shard);
         let Some(survey) = &search.survey else {
             // It records the localities, and its policy knows all storage that the catalog lacks.
             let survey = self.survey().await?;

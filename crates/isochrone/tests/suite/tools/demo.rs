@@ -80,7 +80,7 @@ fn far_statements_take_a_round_trip_between_regions() {
     // The simulator counts the round trips. A busy machine can only add to these times.
     let row = said.lines().find(|line| line.contains("Read a user of us")).unwrap();
     let ms = Vec::from_iter(row.split('|').skip(1).map(|cell| cell.trim().parse::<u64>().unwrap()));
-    assert!(matches!(ms[..], [100.., _, 100..]), "{row}");
+    assert!(matches!(ms[..], [eu, _, ap] if eu >= 100 && ap >= 100), "{row}");
     let pids: Vec<u32> = said.lines().filter_map(pid).collect();
     assert_eq!(pids.len(), 3);
     assert_gone(&pids);
