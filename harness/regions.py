@@ -66,9 +66,8 @@ class Regions(Cluster):
 
     def settle(self) -> None:
         def is_in_place() -> bool:
-            moving = (
-                "SELECT count(*) FROM isochrone.placement WHERE state <> 'in place'"
-            )
+            # A region of one node has no room for three replicas.
+            moving = "SELECT count(*) FROM isochrone.placement WHERE state !~ '^(in place|no node)'"
             looks.append(self.sql(min(self.nodes), moving) == "0")
             return looks[-LOOKS_IN_PLACE:] == [True] * LOOKS_IN_PLACE
 

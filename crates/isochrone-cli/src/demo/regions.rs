@@ -94,7 +94,8 @@ impl Regions {
 }
 
 async fn in_place(client: &Client, clock: &dyn Clock) -> Result<(), String> {
-    const MOVING: &str = "SELECT shard FROM isochrone.placement WHERE state <> 'in place'";
+    // A region of one node has no room for three replicas.
+    const MOVING: &str = "SELECT shard FROM isochrone.placement WHERE state !~ '^(in place|no node)'";
     let (end_ns, mut looks) = (clock.monotonic_ns() + START_MAX.as_nanos() as u64, 0);
     while looks < LOOKS_IN_PLACE {
         if clock.monotonic_ns() > end_ns {

@@ -76,14 +76,15 @@ async fn accept(listener: std::net::TcpListener, shared: Arc<Shared>) -> io::Res
 async fn relay(mut caller: TcpStream, at: SocketAddr, shared: Arc<Shared>) -> io::Result<()> {
     let mut first = Vec::new();
     let hello = loop {
-        match isochrone_net::first_hello(&first)? {
-            Some(hello) => break hello,
-            None if caller.read_buf(&mut first).await? == 0 => return Ok(()),
-            None => {}
+        match isochrone_net::first_hello(&first) {
+            Ok(None) if caller.read_buf(&mut first).await? == 0 => return Ok(()),
+            Ok(None) => {}
+            // On one machine, only the request for a certificate uses TLS. It is not delayed.
+            hello => break hello.ok().flatten(),
         }
     };
     let to = &shared.routes[&at];
-    let from = hello.address.parse().ok().and_then(|address| shared.routes.get(&address));
+    let from = hello.and_then(|hello| shared.routes.get(&hello.address.parse().ok()?));
     let is_far = from.is_some_and(|from| from.region != to.region);
     let mut node = TcpStream::connect(to.node).await?;
     caller.set_nodelay(true)?;
