@@ -156,6 +156,11 @@ def local(cluster: Regions, tpcc: Tpcc, work: Path, seconds: int) -> None:
         "local_order"
     ]
     cluster.round_trip = ROUND_TRIP
+    timed = cluster.psql(
+        1, r"-c\timing", *["-cSELECT FROM warehouse WHERE w_id = 2 FOR SHARE"] * 5
+    )
+    quickest = min(map(float, re.findall(r"Time: ([\d.]+) ms", timed)))
+    check("a row of another region is far", quickest >= 1000 * ROUND_TRIP, timed)
     far = report("100 ms apart", drive(cluster, tpcc, work, seconds))["local_order"]
     is_local = all(
         with_distance < without + 1000 * ROUND_TRIP / 2

@@ -104,6 +104,8 @@ def delay(port: int, target: int, seconds: Callable[[bytes], float]) -> None:
         loop.call_at(due + 1e-6, writer.close)
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # The loop holds only weak references to its tasks.
+        tasks.add(asyncio.current_task())
         try:
             there = await asyncio.open_connection("127.0.0.1", target)
             greeting = await reader.read(1 << 16)
@@ -113,7 +115,10 @@ def delay(port: int, target: int, seconds: Callable[[bytes], float]) -> None:
             )
         except OSError:
             writer.close()
+        finally:
+            tasks.remove(asyncio.current_task())
 
+    tasks: set[object] = set()
     loop = asyncio.new_event_loop()
     loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", port))
     threading.Thread(target=loop.run_forever, daemon=True).start()
