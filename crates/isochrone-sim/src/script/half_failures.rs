@@ -416,7 +416,7 @@ pub fn late_values(seed: u64) -> Result<(), String> {
     stage.wait(3 * SECOND)?;
     stage.world.net.set_link_faults(both_ways(&[(owner, b), (owner, c)], LinkFault::Delays(250 * MS)));
     match time_of(&mut stage, b, "SELECT nextval('idle')")? {
-        time if time < 2_500 * MS => Ok(()),
+        time if time < 1_900 * MS => Ok(()),
         time => Err(format!("SIM90: a value takes {time:?} at round trips of 500 ms")),
     }
 }

@@ -47,14 +47,15 @@ async fn every_view_tells_of_an_outage() {
     nodes.command(1, "node recommission 2").unwrap();
     assert_eq!(nodes.probes(2), [ok.clone(), ok.clone()]);
 
+    // The third is that of the zone's journals.
     let of_t = "FROM isochrone.placement WHERE voters = '{3}'";
-    nodes.until(1, &format!("SELECT count(leader) {of_t}"), "2").await;
+    nodes.until(1, &format!("SELECT count(leader) {of_t}"), "3").await;
     let shard = nodes.sql(1, &format!("SELECT min(shard) {of_t}")).await;
     nodes.kill(3);
     let lost = "state ~ '^unavailable for at least [0-9]+ s: node 3 does not answer$'";
-    nodes.until(1, &format!("SELECT count(*), min(shard) {of_t} AND {lost}"), &format!("2|{shard}")).await;
-    nodes.shows(1, "/health", &["ok\nmost voters of 2 shards do not answer"]).await;
-    nodes.shows(2, "/metrics", &["nodes{state=\"dead\"} 1\n", "shards_unavailable 2\n"]).await;
+    nodes.until(1, &format!("SELECT count(*), min(shard) {of_t} AND {lost}"), &format!("3|{shard}")).await;
+    nodes.shows(1, "/health", &["ok\nmost voters of 3 shards do not answer"]).await;
+    nodes.shows(2, "/metrics", &["nodes{state=\"dead\"} 1\n", "shards_unavailable 3\n"]).await;
     nodes.shows(1, "/", &["Clients are affected.", "Node 3 is dead", "<h2>Unavailable shards"]).await;
     nodes.diagnosis(2, &["ShardsUnavailable", "NodeDead", "ShardsUnderReplicated"]).await;
     assert!(
