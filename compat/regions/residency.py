@@ -118,9 +118,12 @@ def main() -> None:
             f"INSERT INTO patients SELECT -g, '{{marker}}' || g FROM generate_series(1, {options.rows}) g",
             "ALTER TABLE patients ALTER id TYPE int8 USING id + 0\nANALYZE patients",
             "CREATE TOPIC changes FOR TABLE patients\nUPDATE patients SET notes = name WHERE id > -100",
+            "CREATE TABLE scans_0 PARTITION OF scans FOR VALUES IN (0)\nINSERT INTO scans VALUES (0, '{marker}')",
             f"BACKUP INTO '{backups}'",
             f"RESTORE DATABASE restored FROM '{backups}'",
             f"RESTORE TABLE patients AS restored FROM '{backups}'",
+            # This one is pinned by a zone, and not by a locality.
+            f"RESTORE TABLE scans_0 AS restored_scans FROM '{backups}'",
         ]:
             run(cluster, paragraph, next(numbers))
         if lost := cluster.nodes_in(HOME)[2:]:

@@ -54,10 +54,7 @@ pub fn run<'a>(ctx: &'a mut DdlContext<'_>, restored: &'a Restored) -> BoxFuture
         ctx.state.settled = None;
         for copy in &restored.job.tables {
             let RestoredDatabase { names, zones_of, .. } = &restored.databases[0];
-            let (old, new) = (copy.source(names, &ctx.names())?.oid, copy.create(ctx, names).await?);
-            if let Some(database) = zones_of {
-                ctx.db.copy_table_zones(*database, old, new).await?;
-            }
+            copy.create(ctx, names, *zones_of).await?;
         }
         let mut warnings = Vec::from_iter(ctx.notices.iter().map(|notice| notice.message.to_string()));
         warnings.extend(restored.job.warnings.iter().flatten().cloned());

@@ -136,8 +136,8 @@ async fn copy(
     for sequence in earlier.sequences_of(old) {
         moved.put_sequence(earlier.with_new_counter(ctx, &sequence).await?);
     }
-    let oid = copy.create_as(ctx, &Names { snapshot: moved.into(), ..earlier.names.clone() }, &table).await?;
-    ctx.db.copy_table_zones(ctx.database.oid, old.oid, oid).await?;
+    let (then, database) = (Names { snapshot: moved.into(), ..earlier.names.clone() }, ctx.database.oid);
+    let oid = copy.create_as(ctx, &then, &table, Some(database)).await?;
     ctx.state.declare(ctx.db);
     let omitted = [
         ("foreign key", Vec::from_iter(old.foreign_keys.iter().map(|key| &key.name))),

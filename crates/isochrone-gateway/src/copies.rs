@@ -73,7 +73,10 @@ impl Database {
     ) -> bool {
         table.primary.partitions.list.is_empty() || bank::has("departure-names-a-pinned-key") || {
             let policy = self.policy_under(catalog);
-            policy.zone(old).is_within(policy.zone(new))
+            // A key that differs only in its region tells nothing new.
+            table.bare_key(old).is_some_and(|bare| table.bare_key(new) == Some(bare))
+                || !policy.zone(new).is_strict()
+                || policy.zone(old).is_within(policy.zone(new))
         }
     }
 

@@ -80,9 +80,15 @@ impl TableCopy {
     }
 
     /// Writes the descriptors, and returns the oid. Those in `then` have their new table ids and counters.
-    pub(crate) async fn create(&self, ctx: &mut DdlContext<'_>, then: &Names) -> Result<u32, Error> {
+    /// The table gets the zones that its original has in the database `zones_of`.
+    pub(crate) async fn create(
+        &self,
+        ctx: &mut DdlContext<'_>,
+        then: &Names,
+        zones_of: Option<u32>,
+    ) -> Result<u32, Error> {
         let old = self.source(then, &ctx.names())?;
-        self.create_as(ctx, then, &old).await
+        self.create_as(ctx, then, &old, zones_of).await
     }
 
     /// The same, given the table with the present types, which the caller has checked.
@@ -91,6 +97,7 @@ impl TableCopy {
         ctx: &mut DdlContext<'_>,
         then: &Names,
         retyped: &TableDescriptor,
+        zones_of: Option<u32>,
     ) -> Result<u32, Error> {
         let (old, (schema, name)) = (self.find(then)?, self.to.clone());
         ctx.names().schema_for(&Name { schema: Some(schema.clone()), ..Name::default() })?;
@@ -143,6 +150,10 @@ impl TableCopy {
         ctx.state.made.insert(table.oid);
         ctx.write_table(table.clone())?;
         restore::clear_name(ctx, &then.snapshot, &old, table.oid).await?;
+        if let Some(database) = zones_of {
+            // Before the journal, which lies in these zones too (JN6).
+            ctx.db.copy_table_zones(database, old.oid, table.oid).await?;
+        }
         let catalog = ctx.catalog();
         journal_rows(ctx, &catalog, &table).await.map(|()| table.oid)
     }

@@ -148,6 +148,7 @@ impl DdlContext<'_> {
         let before = self.catalog();
         let output = statement.attempt(self).await?;
         self.warn_of_new_indexes(&before);
+        self.warn_of_topics(&before);
         dependents::settle(self, statement.cascades()).await?;
         access::settle(self)?;
         if let (Some(unchanged), Some(overlay)) = (self.state.unchanged.take(), &self.state.overlay)
@@ -160,6 +161,17 @@ impl DdlContext<'_> {
             gateways::confirm(self.db).await;
         }
         Ok(output)
+    }
+
+    /// Warns of the change topics that a statement has made store pinned rows elsewhere (CY1).
+    fn warn_of_topics(&mut self, before: &CatalogSnapshot) {
+        if !self.db.has_strict_zones() {
+            return;
+        }
+        let [old, new] = [before, &self.catalog()].map(|catalog| {
+            isochrone_gateway::copies::topic_warnings(&self.db.policy_under(catalog), catalog)
+        });
+        new.difference(&old).for_each(|warning| crate::bulk::restore::warn(self, warning.clone()));
     }
 
     /// Warns of the indexes that a statement has made, if they take columns of pinned rows elsewhere.

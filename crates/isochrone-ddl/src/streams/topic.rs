@@ -154,14 +154,7 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) ->
         next_index_id: 1,
         ..TableDescriptor::default()
     };
-    let warnings = |ctx: &DdlContext<'_>| {
-        let catalog = ctx.catalog();
-        isochrone_gateway::copies::topic_warnings(&ctx.db.policy_under(&catalog), &catalog)
-    };
-    let before = warnings(ctx);
-    write(ctx, table, topic)?;
-    warnings(ctx).difference(&before).for_each(|warning| crate::bulk::restore::warn(ctx, warning.clone()));
-    Ok(())
+    write(ctx, table, topic)
 }
 
 /// ALTER TOPIC, and ALTER TABLE of a topic.
