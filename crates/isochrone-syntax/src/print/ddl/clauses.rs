@@ -12,9 +12,10 @@ pub fn path(name: &Name) -> ObjectName {
     name.clone().into()
 }
 
-/// The name of a topic may be longer than an identifier. It is written as a string then.
+/// The name of a topic may be empty, or longer than an identifier. It is written as a string then.
 pub fn topic(name: &Name) -> String {
-    if name.name.len() > IDENTIFIER_BYTES_MAX { quote_literal(&name.name) } else { path(name).to_string() }
+    let is_identifier = (1..=IDENTIFIER_BYTES_MAX).contains(&name.name.len());
+    if is_identifier { path(name).to_string() } else { quote_literal(&name.name) }
 }
 
 pub fn idents(names: &[String]) -> impl Iterator<Item = String> + Clone {

@@ -10,9 +10,9 @@ use crate::ast::{
     Truncate,
 };
 use crate::print::{Restricted, clause, commas, either, enclosed, separated, when};
-use crate::quote_ident;
 use crate::spellings::ddl::{IDENTITY_KINDS, LIKE_OPTIONS, ON_COMMIT, REFERENTIAL_ACTIONS};
 use crate::spellings::spelling;
+use crate::{IDENTIFIER_BYTES_MAX, quote_ident, quote_literal};
 
 /// Without its persistence, which stands before the kind of the relation.
 impl Display for NewRelation {
@@ -49,6 +49,9 @@ impl Display for Locality {
         match self {
             Self::Global => f.write_str("GLOBAL"),
             Self::InRegion(None) => f.write_str("REGIONAL BY TABLE IN PRIMARY REGION"),
+            Self::InRegion(Some(region)) if !(1..=IDENTIFIER_BYTES_MAX).contains(&region.len()) => {
+                write!(f, "REGIONAL BY TABLE IN {}", quote_literal(region))
+            }
             Self::InRegion(Some(region)) => write!(f, "REGIONAL BY TABLE IN {}", quote_ident(region)),
             Self::ByRow(None) => f.write_str("REGIONAL BY ROW"),
             Self::ByRow(Some(column)) => write!(f, "REGIONAL BY ROW AS {}", quote_ident(column)),
