@@ -18,7 +18,7 @@ fn no_move_or_failure_copies_a_pinned_row_abroad() {
 }
 
 #[test]
-#[ignore = "soak"]
+#[ignore = "soak: fresh seeds, and five times the steps"]
 fn pinned_rows_stay_home_for_long() {
     crate::soak_seeds(1, 5).for_each(|seed| residency_under_faults(seed, 100));
 }
