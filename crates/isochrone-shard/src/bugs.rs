@@ -117,6 +117,7 @@ isochrone_base::bugs! {
     "lease-wait-taken-for-a-writer" [SIM70] "under a new leader, an UPDATE waits for a row it cannot see";
     "declined-edit-leaves-no-record" [T3] "an edit is declined without an abort in the log";
     "map-locked-over-a-write" [TH7] "a merge keeps the map of shards locked while it writes";
+    "prepares-starve-a-split" [L7] "a pinned shard under steady commits across regions is never split";
     "merge-overtakes-a-job" [TH8] "a merge does not wait for the job of its right half";
     "crowding-counted-by-shard" [SIM22] "each shard may keep as many tombstones as a whole node";
     "bulk-ignores-compaction" [TH10] "bulk writes are applied while compaction is behind";

@@ -402,7 +402,7 @@ impl LocalShards {
                             _ => Error::NotServed(why),
                         });
                     }
-                    if what == Obstacle::ReadLease {
+                    if matches!(what, Obstacle::ReadLease | Obstacle::Split) {
                         // Other writers have waited with it, and may be in its way now.
                         patience = self.patience(wait_max);
                     }

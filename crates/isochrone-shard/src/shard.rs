@@ -193,6 +193,8 @@ pub(crate) struct Inner {
     pub(crate) listed: Option<Arc<Quiet>>,
     pub(crate) meter: Meter,
     pub(crate) checkpoint: Option<Box<Checkpoint>>,
+    /// The last split that has held prepares back.
+    pub(crate) waiting_split: Option<Box<crate::lifecycle::split::WaitingSplit>>,
     /// While somebody follows the global log here.
     pub(crate) changes: Option<crate::reads::changes::ChangeIndex>,
     /// Since when it serves, by the monotonic clock.
@@ -433,6 +435,7 @@ impl Shard {
             grants: Grants::default(),
             recent_writes: RecentWrites::after(repl.applied),
             read_leases: Leases::default(),
+            waiting_split: None,
             listed: None,
             meter: Meter::default(),
             checkpoint: None,

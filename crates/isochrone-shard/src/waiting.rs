@@ -20,6 +20,8 @@ pub(crate) const APPLIED: u64 = u64::MAX - 4;
 pub(crate) const READ_LEASES: u64 = u64::MAX - 5;
 /// A request has begun to wait for a large staged piece.
 pub(crate) const AWAITED_BODY: u64 = u64::MAX - 6;
+/// A split has been applied.
+pub(crate) const SPLIT: u64 = u64::MAX - 7;
 
 /// What stands in the way of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -48,6 +50,8 @@ pub(crate) enum Obstacle {
     Proposals,
     /// A follower's read lease, which is being revoked (GR5).
     ReadLease,
+    /// A split that would part the piece from the key that finds it (L7).
+    Split,
 }
 
 impl Obstacle {
@@ -65,6 +69,7 @@ impl Obstacle {
             Obstacle::Renewal => "the renewal of the read limit",
             Obstacle::Proposals => "proposals in flight",
             Obstacle::ReadLease => "the end of a follower's read lease",
+            Obstacle::Split => "a split",
         }
     }
 

@@ -5,23 +5,45 @@
 //! Invariant L6: a lease is not extended while a split is in flight. The followers may apply the split long
 //! before their leader does, and elect a leader of the right half. They begin that only an election timeout
 //! after the split, when the lease is over, or when the old leader has campaigned, and so has applied it.
+//!
+//! Invariant L7: a steady stream of prepares does not keep a split from happening. A pinned piece is found by
+//! a key far ahead of its writes (CM9), and so lies across most cuts. While a split waits for such pieces,
+//! the leader holds new ones back, for at most [`HOLD_MAX`] in each [`HOLD_EVERY`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use isochrone_base::{INIT_TERM, Key, KeyRange, LogIndex, RangeSet, ShardId, Timestamp, bank, keyspace};
 use isochrone_storage::WriteBatch;
 
-use crate::api::{Error, Mode};
+use crate::api::{Error, Mode, Piece};
 use crate::replica::command::{Command, find_key};
 use crate::replica::outcome::Outcome;
 use crate::replica::record::{PreparedPiece, RecordKey, Replicated};
 use crate::replica::rows;
 use crate::service::LocalShards;
 use crate::shard::{Inner, Shard};
+use crate::waiting::{APPLIED, Blocked, Obstacle, SPLIT};
 use crate::writes::evaluate::Evaluated;
 use crate::writes::pending_writes::PendingWrite;
 
 const PREPARE_ACROSS: &str = "an unresolved prepare lies across the split point";
+/// Enough for a commit between continents to be resolved.
+const HOLD_MAX: Duration = Duration::from_secs(2);
+const HOLD_EVERY: Duration = Duration::from_secs(10);
+
+/// A split that waits for prepared pieces (L7).
+pub(crate) struct WaitingSplit {
+    leaving: RangeSet,
+    /// By the monotonic clock.
+    since_ns: u64,
+}
+
+impl WaitingSplit {
+    fn is_younger_than(&self, age: Duration, now_ns: u64) -> bool {
+        Duration::from_nanos(now_ns.saturating_sub(self.since_ns)) < age
+    }
+}
 
 /// How a split divides the keys of a shard.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -161,7 +183,12 @@ impl Shard {
         }
         // The resolution of the others was proposed just before.
         let stays = |p: &&Arc<PreparedPiece>| p.noticed().is_none() || p.piece.mode == Mode::Staged;
-        if let Some(p) = g.repl.prepared.values().filter(stays).find(|p| p.lies_across(&leaving)) {
+        if let Some(p) = g.repl.prepared.values().filter(stays).find(|p| p.lies_across(&leaving)).cloned() {
+            let is_found_ahead = p.piece.writes.first().is_some_and(|w| w.key != p.piece.find_key());
+            if is_found_ahead && p.piece.mode != Mode::Staged && self.hold_prepares(g, leaving) {
+                let suspect = Some(p.suspect());
+                return Ok(Evaluated::Blocked(Blocked { suspect, ..g.blocked(APPLIED, Obstacle::Prepared) }));
+            }
             return Ok(Evaluated::Answer(Some(p.suspect())));
         }
         if let Some(blocked) = self.revoke_all(g).filter(|_| !bank::has("split-ignores-read-leases")) {
@@ -169,6 +196,26 @@ impl Shard {
         }
         let command = Command::Split { cut: cut.clone(), right, born_at: self.config.born_at };
         Ok(Evaluated::Propose(self.propose_plain(g, command, Timestamp::MIN), None))
+    }
+
+    /// Begins to hold prepares back, unless that was done lately. False: they are not held now.
+    fn hold_prepares(&self, g: &mut Inner, leaving: RangeSet) -> bool {
+        let now_ns = self.clock.monotonic_ns();
+        let since_ns = match &g.waiting_split {
+            Some(last) if last.is_younger_than(HOLD_EVERY, now_ns) => last.since_ns,
+            _ => now_ns,
+        };
+        let split = g.waiting_split.insert(Box::new(WaitingSplit { leaving, since_ns }));
+        split.is_younger_than(HOLD_MAX, now_ns) && !bank::has("prepares-starve-a-split")
+    }
+
+    /// L7. `None`: this piece may be prepared.
+    pub(crate) fn yield_to_split(&self, g: &mut Inner, piece: &Piece, find: &[u8]) -> Option<Blocked> {
+        let split = g.waiting_split.as_ref().filter(|_| !bank::has("prepares-starve-a-split"))?;
+        let leaves = split.leaving.contains(find);
+        let is_held = split.is_younger_than(HOLD_MAX, self.clock.monotonic_ns())
+            && piece.writes.iter().any(|w| split.leaving.contains(&w.key) != leaves);
+        is_held.then(|| g.blocked(SPLIT, Obstacle::Split))
     }
 
     /// Records, prepares, floor, closed and read limit go with their keys (section 11, "Splits"). A tombstone
@@ -186,6 +233,8 @@ impl Shard {
         born_at: LogIndex,
         is_here: bool,
     ) -> Option<Arc<Shard>> {
+        g.waiting_split = None;
+        g.wake(SPLIT);
         let (left, right) = (&mut g.repl, new.shard);
         if let Cut::Boundary(at) = cut {
             left.set_boundary(at, true);

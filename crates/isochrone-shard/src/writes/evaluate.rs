@@ -273,6 +273,9 @@ impl Shard {
             if !inside || (piece.mode == Mode::Staged && !is_in_one_range) {
                 return Ok(self.refuse_with(g, piece, Prepared::OutOfRange));
             }
+            if !one_step && let Some(blocked) = self.yield_to_split(g, piece, find) {
+                return Ok(Evaluated::Blocked(blocked));
+            }
             if !is_in_one_range {
                 logged.validated = Validated::within(piece, &g.repl.ranges);
             }
