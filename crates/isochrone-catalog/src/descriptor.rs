@@ -30,7 +30,7 @@ use crate::routines::Triggers;
 pub use inheritance::{
     Inheritance, PartitionBound, PartitionKey, PartitionKeyPart, PartitionStrategy, RangeValue,
 };
-pub use locality::{REGION_COLUMN, TableLocality, key_in_region};
+pub use locality::{OWN_REGION_COLUMN, REGION_COLUMN, TableLocality, key_in_region};
 pub use method::AccessMethod;
 pub use not_null::NotNullConstraint;
 pub use partition::{Partition, Partitions};

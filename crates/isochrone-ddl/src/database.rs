@@ -252,7 +252,7 @@ async fn copy_content(ctx: &mut DdlContext<'_>, target: u32) -> Result<(), Error
     if from.exist(ctx.txn).await? {
         ctx.reserve(to.table_id());
         ctx.state.on_rollback.push(Action::ClearTable(to.table_id()));
-        ctx.state.declared.extend(ctx.db.declare_in_database(source.database, to.table_id()));
+        ctx.state.declared.extend(ctx.db.declare_in_database(&source, to.table_id()));
         copy_rows(ctx, from.table_id(), to.table_id()).await?;
     }
     let prefix = store::descriptors_of(target).start;

@@ -99,7 +99,7 @@ async fn change(ctx: &mut DdlContext<'_>, steps: &[Step<'_>]) -> Result<(), Erro
     if new == old {
         return Ok(());
     }
-    ctx.db.expect_regions().await?;
+    ctx.db.stay_strict().await?;
     let object = new.clone().map(|regions| SchemaObject {
         oid: REGIONS_OID,
         schema: 0,
@@ -186,7 +186,8 @@ fn not_now(message: impl Into<String>) -> Error {
 
 /// 55000 for what needs a database with regions.
 pub(crate) fn no_regions() -> Error {
-    not_now("the database has no regions").with_hint("Give it one with ALTER DATABASE .. PRIMARY REGION.")
+    not_now("the database has no regions")
+        .with_hint("Give it one with PRIMARY REGION, in CREATE DATABASE or ALTER DATABASE.")
 }
 
 fn restricted_cannot_survive() -> Error {
@@ -294,6 +295,10 @@ fn tell(ctx: &mut DdlContext<'_>, old: Option<&Regions>, new: &Regions, nodes: &
             "00000",
             format!("regional rows are not pinned: their {voters} voters lie in several regions"),
         ),
+    }
+    let moves = old.is_none_or(|old| old.primary() != new.primary()) || was != Some(new.replicas());
+    if moves && ctx.catalog().tables().any(|table| table.holds_rows()) {
+        ctx.notice("00000", isochrone_gateway::residency::MOVING.to_owned());
     }
     let is_news = |name: &&str| was != Some(new.replicas()) || old.is_none_or(|old| !old.has(name));
     for name in new.names().filter(is_news).filter(|_| new.surviving_voters.is_none()) {

@@ -248,7 +248,7 @@ pub(crate) async fn run(
             if let Err(error) = dml::check_row(&u.writer, &u.checks, &mut new, &x) {
                 return Err(Box::pin(targets::rejection(u, new, error, &mut x)).await);
             }
-            let old: Vec<Datum> = if u.indexes.is_empty() && !x.needs_old_row(&u.writer) {
+            let old: Vec<Datum> = if u.indexes.is_empty() && !u.moves && !x.needs_old_row(&u.writer) {
                 Vec::new()
             } else {
                 u.slots.iter().map(|s| input[*s].clone()).collect()

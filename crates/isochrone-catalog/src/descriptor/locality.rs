@@ -17,6 +17,9 @@ use super::{IndexDescriptor, Partitions, TableDescriptor};
 
 /// The hidden column that a table gets when REGIONAL BY ROW names none.
 pub const REGION_COLUMN: &str = "crdb_region";
+/// The hint for who names it where that is not possible.
+pub const OWN_REGION_COLUMN: &str =
+    "Only queries can name the hidden region column. REGIONAL BY ROW AS takes a column of your own.";
 
 /// LOCALITY.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -93,6 +96,11 @@ impl TableDescriptor {
     /// Then the position of its region column.
     pub fn region_position(&self) -> Option<usize> {
         self.position(self.primary.columns.first().filter(|_| self.is_by_row())?.0)
+    }
+
+    /// The same, if that is [`REGION_COLUMN`] and was not declared.
+    pub fn hidden_region_position(&self) -> Option<usize> {
+        self.region_position().filter(|at| self.columns[*at].hidden)
     }
 
     /// Then its regions: names, and values in key encoding.

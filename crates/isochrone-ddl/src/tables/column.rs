@@ -438,6 +438,8 @@ async fn set_type(
     if let Some(name) = &new.collation {
         next.columns[at].collation = ctx.names().declared_collation(name, to)?;
     }
+    // Before any key is made of the new type.
+    crate::tables::partition::check_change(ctx, &next)?;
     (next.columns[at].tuning.storage, next.columns[at].tuning.compression) = (None, None);
     if declared != column.declared() {
         crate::dependents::check_retype(ctx, Address { oid: table.oid, column: column.id })?;

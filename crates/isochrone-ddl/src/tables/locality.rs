@@ -15,6 +15,7 @@ use isochrone_catalog::descriptor::{
 use isochrone_catalog::regions::Regions;
 use isochrone_catalog::rows::{BATCH_ROWS, RowCodec};
 use isochrone_gateway::journal::Journal;
+use isochrone_gateway::residency::MOVING;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_plan::regions::{index_numbered, spread_keys};
 use isochrone_syntax::ast::Locality;
@@ -158,7 +159,20 @@ fn value_of(ctx: &DdlContext<'_>, column: &ColumnDescriptor, region: &str) -> Re
     })
 }
 
-/// Before a table is no longer regional by row. Its journals then lose the zones of its regions.
+/// 2BP01 if this label of an enum stands for a region in some table. Its keys hold the label's number.
+pub(crate) fn check_label_change(ctx: &DdlContext<'_>, ty: Type, label: &str) -> Result<(), Error> {
+    let catalog = ctx.catalog();
+    let has_type =
+        |table: &TableDescriptor| table.region_position().is_some_and(|at| table.columns[at].ty == ty);
+    let Some(table) = catalog.tables().find(|table| has_type(table) && table.region_key(label).is_some())
+    else {
+        return Ok(());
+    };
+    let message = format!("enum label \"{label}\" names a region of table \"{}\"", table.name);
+    Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message))
+}
+
+/// When a table is no longer regional by row. Its journals then lose the zones of its regions.
 fn warn_of_journals(ctx: &mut DdlContext<'_>, table: &TableDescriptor) {
     if Journal::of(ctx.db, ctx.database.oid).is_some() {
         let message = format!(
@@ -191,6 +205,9 @@ pub(crate) async fn set(
         _ => {
             let mut next = TableDescriptor::clone(table);
             declare(ctx, &mut next, locality)?;
+            if next.locality != table.locality {
+                ctx.notice("00000", MOVING.to_owned());
+            }
             ctx.put_table(next)
         }
     }
@@ -205,13 +222,10 @@ async fn rewrite(
         let message = format!("an index of table \"{}\" is being built", table.name);
         return Err(Error::new(SqlState::OBJECT_IN_USE, message));
     }
-    if table.is_by_row() && !matches!(locality, Locality::ByRow(_)) {
-        warn_of_journals(ctx, table);
-    }
     let mut next = TableDescriptor::clone(table);
     next.named_indexes_mut().for_each(|index| *index = index.declared().into_owned());
     // The hidden column goes as any other does, once the rows have their new keys.
-    let hidden = table.region_position().filter(|at| table.columns[*at].hidden);
+    let hidden = table.hidden_region_position();
     hidden.into_iter().for_each(|at| next.columns[at].hidden = false);
     declare(ctx, &mut next, locality)?;
     let next = Arc::new(fresh_copy(ctx, &next).await?);
@@ -229,6 +243,9 @@ async fn rewrite(
     };
     rewrite_table(ctx, table, &next, None, &map).await?;
     ctx.put_table(TableDescriptor::clone(&next))?;
+    if table.is_by_row() && !matches!(locality, Locality::ByRow(_)) {
+        warn_of_journals(ctx, table);
+    }
     let Some(at) = hidden else { return Ok(()) };
     column::remove(ctx, &ctx.table(table.oid)?, &table.columns[at].name, false, false).await
 }

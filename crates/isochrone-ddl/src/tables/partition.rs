@@ -131,7 +131,10 @@ pub(crate) fn check_change(ctx: &DdlContext<'_>, table: &TableDescriptor) -> Res
         let Ok(old) = ctx.table(table.oid) else { break };
         for (column, _) in leading(table, index, index.partitions.columns) {
             if old.column(column.id).is_some_and(|was| !was.ty.same_base(column.ty)) {
-                return Err(in_the_way(format!("changing the type of partition column \"{}\"", column.name)));
+                return Err(match index.by_region {
+                    true => crate::tables::locality::not_by_row("changing the type of the region column"),
+                    false => in_the_way(format!("changing the type of partition column \"{}\"", column.name)),
+                });
             }
         }
     }

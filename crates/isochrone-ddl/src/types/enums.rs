@@ -110,6 +110,7 @@ pub(crate) async fn alter(ctx: &mut DdlContext<'_>, name: &Name, change: &LabelC
         }
         LabelChange::Rename(old, new) => {
             let at = position(&labels, old)?;
+            crate::tables::locality::check_label_change(ctx, Type::Enum(e.oid), old)?;
             labels[at].name = new_name(&labels, new)?;
             topic_source::check_type_change(ctx, Type::Enum(e.oid), false)?;
         }

@@ -136,7 +136,9 @@ impl Binder<'_> {
             self.note_variable(parts);
             return Ok(value);
         }
-        let error = match self.resolve(schema, table, name) {
+        let found = self.resolve(schema, table, name);
+        found.as_ref().map_or(Ok(()), |col| self.check_nameable(*col))?;
+        let error = match found {
             Ok(col) => {
                 self.references.extend(self.stored.is_some().then_some(col));
                 self.note_reference(front, name, col);

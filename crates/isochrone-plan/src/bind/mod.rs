@@ -598,7 +598,13 @@ impl<'a> Binder<'a> {
             Some(q) => Error::new(SqlState::UNDEFINED_COLUMN, format!("column {q}.{name} does not exist")),
             None => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
         };
-        Err(error)
+        let is_hidden = |table: &TableDescriptor| {
+            table.hidden_region_position().is_some_and(|at| table.columns[at].name == name)
+        };
+        match self.instances.iter().any(|(table, _)| is_hidden(table)) {
+            true => Err(error.with_hint(isochrone_catalog::descriptor::OWN_REGION_COLUMN)),
+            false => Err(error),
+        }
     }
 
     /// Runs `f` with a context for folding.

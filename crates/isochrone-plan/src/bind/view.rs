@@ -10,7 +10,9 @@ use std::sync::Arc;
 
 use isochrone_catalog::bound::Binding;
 use isochrone_catalog::collations::Collation;
-use isochrone_catalog::descriptor::{SourceColumn, TableDescriptor, ViewDescriptor, ViewSource};
+use isochrone_catalog::descriptor::{
+    OWN_REGION_COLUMN, SourceColumn, TableDescriptor, ViewDescriptor, ViewSource,
+};
 use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::routines::Routine;
 use isochrone_catalog::{Found, Names};
@@ -374,7 +376,25 @@ impl Binder<'_> {
                 ..Entry::derived(Some(alias), &c.name, col)
             }
         };
-        source.columns.iter().map(entry).collect()
+        let mut entries = Vec::from_iter(source.columns.iter().map(entry));
+        // A query would find it, so its name must not find a column further out.
+        if let Some(at) = table.hidden_region_position().filter(|_| self.recording().is_some()) {
+            let region = Entry::derived(Some(alias), &table.columns[at].name, cols[at]);
+            entries.push(Entry { schema, visible: false, ..region });
+        }
+        entries
+    }
+
+    /// 0A000 if a new definition names a hidden region column. It would not load from a dump.
+    pub(super) fn check_nameable(&self, col: ColId) -> Result<(), Error> {
+        let Some(instance) = self.cols[col as usize].instance else { return Ok(()) };
+        let (table, cols) = &self.instances[instance];
+        if table.hidden_region_position().is_some_and(|at| cols[at] == col) && self.recording().is_some() {
+            return Err(
+                Error::unsupported("the hidden region column in a definition").with_hint(OWN_REGION_COLUMN)
+            );
+        }
+        Ok(())
     }
 
     /// Only the new view's own text is recorded.
