@@ -14,7 +14,6 @@ import re
 import secrets
 import struct
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -126,6 +125,11 @@ def main() -> None:
             f"RESTORE TABLE scans_0 AS restored_scans FROM '{backups}'",
         ]:
             run(cluster, paragraph, next(numbers))
+        # Large objects follow the primary region.
+        cluster.sql(CLIENT, f'CREATE DATABASE files PRIMARY REGION "{HOME}"')
+        large = f"SELECT lo_from_bytea(0, '{MARKER}')"
+        cluster.sql(CLIENT, "\\c files", large, f"BACKUP INTO '{backups}/files'")
+        run(cluster, f"RESTORE DATABASE copied FROM '{backups}/files'", next(numbers))
         if lost := cluster.nodes_in(HOME)[2:]:
             cluster.sql(CLIENT, "SET CLUSTER SETTING dead_after = '10s'")
             with cluster.without(lost[0]):
@@ -133,8 +137,11 @@ def main() -> None:
                 until(
                     "a node counts as dead", lambda: "dead" in cluster.sql(CLIENT, dead)
                 )
-                # That nothing is copied cannot be awaited. Repair begins within seconds.
-                time.sleep(20)
+                state = "SELECT state FROM isochrone.placement WHERE \"table\" = 'patients'"
+                until(
+                    "the controller finds no node for the repair",
+                    lambda: "no node to move to" in cluster.sql(CLIENT, state),
+                )
                 check_abroad(cluster, "the loss of a node at home")
         cluster.settle()
         for node in list(cluster.nodes):

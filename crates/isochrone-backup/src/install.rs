@@ -119,6 +119,7 @@ async fn whole_database(
         table::journal_rows(ctx, &catalog, restored).await?;
     }
     if let Some(table_id) = restored.large_objects {
+        ctx.state.declared.extend(ctx.db.declare_in_database(&catalog, LargeObjects(target).table_id()));
         move_large_objects(ctx, table_id, LargeObjects(target), roles).await?;
     }
     Ok(())

@@ -65,6 +65,8 @@ pub(crate) struct Options {
     pub verifies: bool,
     /// A restore takes a role of the same name for the same role.
     pub matches_roles: bool,
+    /// A restore gives a database with regions PLACEMENT DEFAULT. From cluster version 4.
+    pub unpins: bool,
     /// How far back the directory must stay restorable, in microseconds. With 0 nothing is deleted.
     pub retention_us: u64,
     /// A scheduled backup is a full one if there has been none since then, or if the history is gone.
@@ -75,17 +77,20 @@ pub(crate) struct Options {
 
 impl Options {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.extend([self.cluster, self.only_verifies, self.verifies, self.matches_roles].map(u8::from));
+        out.extend([self.cluster, self.only_verifies, self.verifies].map(u8::from));
+        out.push(u8::from(self.matches_roles) * MATCHES_ROLES + u8::from(self.unpins) * UNPINS);
         [self.retention_us, self.full_since.unwrap_or_default().0].into_iter().for_each(|n| put_u64(out, n));
         put_bytes(out, self.source.as_bytes());
     }
 
     fn decode(r: &mut Reader) -> Result<Options, Error> {
+        let [cluster, only_verifies, verifies, of_restore] = [r.u8()?, r.u8()?, r.u8()?, r.u8()?];
         Ok(Options {
-            cluster: r.u8()? == 1,
-            only_verifies: r.u8()? == 1,
-            verifies: r.u8()? == 1,
-            matches_roles: r.u8()? == 1,
+            cluster: cluster == 1,
+            only_verifies: only_verifies == 1,
+            verifies: verifies == 1,
+            matches_roles: of_restore & MATCHES_ROLES != 0,
+            unpins: of_restore & UNPINS != 0,
             retention_us: r.u64()?,
             full_since: Some(r.u64()?).filter(|ts| *ts > 0).map(Timestamp),
             source: state::text(r)?,
@@ -103,6 +108,9 @@ pub(crate) enum Kind {
 /// The bits of a record's flags.
 const INCREMENTAL: u64 = 1;
 const HAS_OPTIONS: u64 = 2;
+/// Those of the options of a restore.
+const MATCHES_ROLES: u8 = 1;
+const UNPINS: u8 = 2;
 
 pub(crate) const SUCCEEDED: &str = "00000";
 

@@ -114,6 +114,11 @@ impl Request<'_> {
                 (BackupOption::MatchRoles, Kind::Restore) if job.tables.is_empty() => {
                     job.options.matches_roles = true
                 }
+                (BackupOption::Unpin, Kind::Restore) if job.tables.is_empty() => {
+                    let store = &**self.backups.db.store();
+                    upgrade::require(store, version::REGIONS, "the option unpin")?;
+                    job.options.unpins = true
+                }
                 (BackupOption::Database(name), Kind::Restore) if !job.options.cluster => {
                     job.options.source.clone_from(name)
                 }

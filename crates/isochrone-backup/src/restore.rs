@@ -10,7 +10,8 @@ use isochrone_catalog::codec::{self, Descriptor};
 use isochrone_catalog::descriptor::{IndexState, TableDescriptor};
 use isochrone_catalog::grants::Grants;
 use isochrone_catalog::large_objects::LargeObjects;
-use isochrone_catalog::regions::REGIONS_OID;
+use isochrone_catalog::objects::Definition;
+use isochrone_catalog::regions::{REGIONS_OID, Regions, Replicas};
 use isochrone_catalog::roles::Roles;
 use isochrone_catalog::rows::{RowCodec, index_range};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -197,7 +198,7 @@ impl Attempt {
         };
         Job::change(kv, id, |job| Job { attempt, ..job }).await?;
         clear(kv, &own().await?.table_ids).await?;
-        let first = store::new_table_ids(self.db.store(), count).await?;
+        let first = self.db.new_table_ids(count).await?;
         Job::change(kv, id, |job| {
             if job.attempt == attempt { Job { table_ids: first..first + count, ..job } } else { job }
         })
@@ -295,6 +296,12 @@ impl Attempt {
                     }
                     row = codec::encode_sequence(sequence).into();
                 }
+                Descriptor::Object(object) if self.job.options.unpins => {
+                    if let Definition::Regions(regions) = &mut object.definition {
+                        regions.has_default_placement = true;
+                        row = codec::encode_object(object).into();
+                    }
+                }
                 _ => {}
             }
             descriptors.push((suffix.to_vec(), row));
@@ -329,16 +336,17 @@ impl Attempt {
             }
             placed.objects.put(REGIONS_OID, own.objects.get(REGIONS_OID).cloned());
         }
-        if placed.regions().is_some() {
-            self.db.expect_regions().await?;
+        if let Some(regions) = placed.regions() {
+            self.check_regions(&name, regions).await?;
+            self.db.stay_strict().await?;
         }
+        placed.database = database;
         if is_whole || zones_of.is_some() || placed.regions().is_some() {
-            placed.database = database;
             declared = self.db.declare(&placed, own_ids());
         } else {
             others.extend(own_ids());
         }
-        others.into_iter().for_each(|id| declared.extend(self.db.declare_in_database(database, id)));
+        others.into_iter().for_each(|id| declared.extend(self.db.declare_in_database(&placed, id)));
         restored.databases.push(RestoredDatabase {
             name,
             descriptors,
@@ -350,6 +358,20 @@ impl Attempt {
             _declared: declared,
         });
         Ok(())
+    }
+
+    /// 55000 if rows of this database are pinned to a region in which the cluster has no node.
+    async fn check_regions(&self, database: &str, regions: &Regions) -> Result<(), Error> {
+        let is_pinned = self.job.tables.is_empty() && regions.replicas() == Replicas::Pinned;
+        let Some(placement) = self.db.store().placement().filter(|_| is_pinned) else { return Ok(()) };
+        let nodes = placement.status().await.survey.nodes;
+        let has_node =
+            |name: &&str| nodes.keys().any(|node| placement.region_of(*node).as_deref() == Some(name));
+        let Some(missing) = regions.names().find(|name| !has_node(name)) else { return Ok(()) };
+        let message =
+            format!("database \"{database}\" is pinned to region \"{missing}\", where no node is known");
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+            .with_hint("Start a node there, or restore WITH unpin to store its rows elsewhere."))
     }
 
     /// The warnings of the commits near the job's moment, to the tables of `sources` that have these ids.
@@ -401,7 +423,7 @@ impl Attempt {
         upgrade::require(&**kv, version, "restoring a backup of a newer cluster version")?;
         if whole {
             // Objects keep their oids, which rows hold too.
-            store::skip_oids(kv, counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;
+            self.db.skip_oids(counter_value(system.get(&store::oid_counter())).map_err(kv_error)?).await?;
         }
 
         let mut session =

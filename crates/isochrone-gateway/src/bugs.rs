@@ -65,6 +65,12 @@ isochrone_base::bugs! {
     "login-with-outdated-defaults" [DS4] "a session begins with defaults that are older than the catalog";
     "seal-skipped-after-a-fence" [GW8] "DDL commits on a table that a new gateway is using";
     "skipped-oids-stay-in-blocks" [ID1] "a gateway gives out an oid that a restored object has";
+    "restore-keeps-its-own-block" [ID1] "a restore gives a new role an oid of the backup";
+    "new-table-lies-in-a-lost-region" [ID2] "a table gets an id in the shard of a region that is lost";
+    "last-pin-frees-dropped-storage" [SIM94] "truncated rows move abroad when the last zone is discarded";
+    "detached-table-loses-its-pin" [SIM94] "a partition moves abroad when it is detached from a pinned table";
+    "first-listener-needs-the-meta-range" [RGN1] "the first LISTEN at a gateway fails without the meta range";
+    "stale-reads-ignore-a-told-change" [CUT1] "a gateway that is cut off undoes a REVOKE that it has acknowledged";
     "stale-reads-never-end" [CUT1] "a gateway that is cut off serves stale reads after the grace period";
     "stale-read-outruns-its-catalog" [CUT2] "a gateway that is cut off reads rows that are newer than its catalog";
     "statistics-ask-another-region" [RGN1] "a plan for local tables waits for the meta range";

@@ -175,10 +175,13 @@ impl CatalogCache {
         self.complete_upto.fetch_max(at.0, Ordering::AcqRel);
     }
 
-    /// The losses so far, and up to when the catalog has all changes. `None`: it was not read under the last lease.
+    /// The losses so far, and up to when the catalog has all changes. `None`: it was not read under the last lease,
+    /// or lacks a change whose statement may have returned.
     pub(crate) fn read_under_last_lease(&self) -> Option<(u64, Timestamp)> {
         let (losses, complete_upto) = (self.losses(), Timestamp(self.complete_upto.load(Ordering::Acquire)));
-        (self.fenced.load(Ordering::Acquire) == losses).then_some((losses, complete_upto))
+        let is_outdated = self.version_told.load(Ordering::Acquire) > self.current().version
+            && !bank::has("stale-reads-ignore-a-told-change");
+        (self.fenced.load(Ordering::Acquire) == losses && !is_outdated).then_some((losses, complete_upto))
     }
 
     /// The defaults of settings that were read last.

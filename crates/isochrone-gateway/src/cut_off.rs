@@ -6,10 +6,12 @@
 //!
 //! Invariants
 //!   CUT1  Without a lease nothing is served later than the grace period after the lease's end, by the monotonic clock
-//!         and by the node's time, nor by a process that has not read the catalog under that lease.
+//!         and by the node's time, nor by a process that has not read the catalog under that lease, or a change
+//!         of it that it was told of.
 //!   CUT2  Such a read is at or below the timestamp up to which the catalog is verified, so it has the schema of its time.
 //!   CUT3  It counts only if afterwards no replica that it may have read has been cleared since that timestamp. An index
 //!         that is dropped elsewhere loses its old versions too, and replicas may hear of that before the gateway does.
+//!         A replica whose node was heard meanwhile, and which does not say, counts as cleared.
 //!
 //! Failure: 57P03. Rights are those that were known last, which is why the setting is off by default.
 
@@ -50,6 +52,8 @@ pub struct CutOff {
     pub left: Duration,
     /// How often the lease had been lost before the one that has ended.
     losses: u64,
+    /// When the reads began, by the monotonic clock.
+    began_ns: u64,
 }
 
 impl CutOff {
@@ -125,7 +129,7 @@ impl Database {
             true => verified.max(complete_upto),
             false => complete_upto,
         };
-        Some(CutOff { verified_to, left, losses })
+        Some(CutOff { verified_to, left, losses, began_ns: self.env().clock.monotonic_ns() })
     }
 
     /// [`Database::settle`] for what may be served without a lease. Gives the state in which it is.
@@ -144,7 +148,7 @@ impl Database {
     /// reads of them do not count, before or after they are made (CUT1, CUT3).
     pub async fn readable_when(&self, cut_off: &CutOff, ranges: &[KeyRange]) -> Result<Timestamp, Error> {
         let placement = self.store().placement().ok_or_else(|| lost_contact(self))?;
-        let readable = placement.readable_within_reach(ranges, cut_off.verified_to).await;
+        let readable = placement.readable_within_reach(ranges, cut_off.verified_to, cut_off.began_ns).await;
         if self.catalog().losses() != cut_off.losses {
             let message = "could not serialize access: the node has regained contact with the cluster";
             return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message));
@@ -152,7 +156,8 @@ impl Database {
         if !self.has_lease() && self.cut_off().is_none() {
             return Err(lost_contact(self));
         }
-        let readable = readable.ok_or_else(|| refusal("its replicas of these tables have changed since"))?;
+        let readable = readable
+            .ok_or_else(|| refusal("its replicas of these tables have changed since, or are silent"))?;
         Ok(readable.min(cut_off.verified_to))
     }
 }

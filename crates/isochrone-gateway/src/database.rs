@@ -264,6 +264,7 @@ impl Database {
                 tasks.spawn(task::boxed(crate::dropped::sweeper(&db)));
                 tasks.spawn(task::boxed(crate::cleanup::sweeper(&db)));
                 tasks.spawn(task::boxed(crate::residency::detached::sweeper(&db)));
+                tasks.spawn(task::boxed(crate::zones::unused::sweeper(&db)));
                 tasks.spawn(task::boxed(db.catalog_refresher()));
                 crate::topics::background_tasks(&db).into_iter().for_each(|task| drop(tasks.spawn(task)));
                 tasks.spawn(task::boxed(keep_sweeping(this, db.timer().clone())));
@@ -283,7 +284,11 @@ impl Database {
                     return Ok(false);
                 }
                 db.settle().await?;
-                db.verify_catalog().await.map(|()| true)
+                db.verify_catalog().await?;
+                if db.spans_regions() {
+                    db.notifier.leave_shared_queue().await?;
+                }
+                Ok(true)
             }))
         })
     }

@@ -254,6 +254,10 @@ impl Gateway for DatabaseGateway {
         }
     }
 
+    fn is_settled(&self) -> bool {
+        self.0.upgrade().is_some_and(|db| db.is_settled())
+    }
+
     fn describe_cut_off(&self) -> Option<String> {
         Some(self.0.upgrade()?.cut_off()?.describe())
     }

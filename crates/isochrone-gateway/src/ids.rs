@@ -5,13 +5,16 @@
 //! recovery may have taken the counter back, and once the gateway has read that a restore has skipped oids. The
 //! restored objects come with a later change of the catalog, so no statement sees them before that.
 //!
+//! Invariant ID2: a table does not get an id in a shard of a lost region. Free ids lie in the shard of the
+//! table before them, but those far enough behind the last one lie in the cluster's zone.
+//!
 //! Failure: what is left of a block is never used.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use isochrone_base::sync::lock;
-use isochrone_base::{bank, task, version};
+use isochrone_base::{bank, keyspace, task, version};
 use isochrone_catalog::store;
 use isochrone_types::Error;
 
@@ -19,6 +22,13 @@ use crate::database::Database;
 
 /// The ids in a block. The next one is taken when half as many are left.
 const BLOCK_IDS: u32 = 32;
+/// The zone of the last table's database ends at a multiple of this, so it seldom has to be moved.
+const TAIL_STEP_IDS: u32 = 4_096;
+
+/// The first id behind the last table that lies in the cluster's zone (ID2).
+pub(crate) fn end_of_tail(last: u32) -> u32 {
+    (last / TAIL_STEP_IDS + 2).saturating_mul(TAIL_STEP_IDS)
+}
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -54,7 +64,43 @@ impl Database {
 
     /// A new id for a table's keys, never given out before.
     pub async fn new_table_id(self: &Arc<Database>) -> Result<u32, Error> {
+        let id = self.new_id(Kind::TableId).await?;
+        if !self.skips_lost_ids(id).await? {
+            return Ok(id);
+        }
         self.new_id(Kind::TableId).await
+    }
+
+    /// The first of so many consecutive ones.
+    pub async fn new_table_ids(&self, count: u32) -> Result<u32, Error> {
+        let first = self.take_ids(Kind::TableId, count).await?;
+        match self.skips_lost_ids(first).await? {
+            true => self.take_ids(Kind::TableId, count).await,
+            false => Ok(first),
+        }
+    }
+
+    /// ID2. True: this id is of no use, and the next ones lie in the cluster's zone.
+    async fn skips_lost_ids(&self, id: u32) -> Result<bool, Error> {
+        let is_needed = self.has_strict_zones() && !bank::has("new-table-lies-in-a-lost-region");
+        let Some(placement) = self.store().placement().filter(|_| is_needed) else { return Ok(false) };
+        if !placement.is_out_of_reach(&keyspace::table_prefix(id)).await {
+            return Ok(false);
+        }
+        let _one = self.schema.ids.taking.lock().await;
+        self.free_ids().ids[Kind::TableId as usize].clear();
+        self.take_ids(Kind::TableId, 2 * TAIL_STEP_IDS).await.map(|_| true)
+    }
+
+    /// None of the first `count` oids is given out from now on: here at once, and elsewhere from the next
+    /// change of the catalog (ID1).
+    pub async fn skip_oids(&self, count: u64) -> Result<(), Error> {
+        store::skip_oids(self.store(), count).await?;
+        if bank::has("restore-keeps-its-own-block") {
+            return Ok(());
+        }
+        self.catalog().mark_stale();
+        self.settle().await
     }
 
     async fn new_id(self: &Arc<Database>, kind: Kind) -> Result<u32, Error> {

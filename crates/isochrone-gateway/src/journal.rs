@@ -215,15 +215,6 @@ async fn is_dropped(db: &Services, database: u32) -> Result<bool, Error> {
 async fn sweep(db: Arc<Database>, trimmed: Arc<AtomicU64>) -> Result<bool, Error> {
     let (store, now) = (&**db.store(), db.store().now());
     let slots = db.journals.refresh(store, db.locks()).await?;
-    let last = Timestamp(trimmed.load(Relaxed));
-    if last.plus_micros(TRIM_EVERY_US) <= now
-        && db.log().newest_commit() >= last
-        && db.journals.may_have_journals()
-    {
-        journal::trim(store).await?;
-        db.journals.note_trimmed();
-        trimmed.store(now.0, Relaxed);
-    }
     for mut slot in slots.iter().cloned() {
         if is_dropped(&db, slot.database).await? {
             slot.remove(store).await?;
@@ -234,6 +225,16 @@ async fn sweep(db: Arc<Database>, trimmed: Arc<AtomicU64>) -> Result<bool, Error
             let _claim = Slot::claim(db.jobs(), &slot.name, 0, false).await?;
             start(&db, &mut slot, None).await?;
         }
+    }
+    // Last, because it fails while a region is lost.
+    let last = Timestamp(trimmed.load(Relaxed));
+    if last.plus_micros(TRIM_EVERY_US) <= now
+        && db.log().newest_commit() >= last
+        && db.journals.may_have_journals()
+    {
+        journal::trim(store).await?;
+        db.journals.note_trimmed();
+        trimmed.store(now.0, Relaxed);
     }
     Ok(!slots.is_empty())
 }

@@ -48,4 +48,4 @@ pub mod topics;
 pub mod usage;
 pub mod versions;
 pub mod waits;
-mod zones;
+pub mod zones;

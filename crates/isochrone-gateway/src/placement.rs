@@ -12,7 +12,7 @@ use isochrone_placement::{Settings, Spans, TableRef, Target};
 use isochrone_types::key::decode_key;
 
 use crate::dropped::Dropped;
-use crate::{advisory, journal, notify, sequences};
+use crate::{advisory, ids, journal, notify, sequences};
 
 /// See [`isochrone_kv::Gateway::first_column_bytes`].
 pub(crate) fn first_column_bytes(root: &CatalogSnapshot, key: &[u8]) -> Option<usize> {
@@ -61,7 +61,7 @@ pub(crate) fn spans(root: &CatalogSnapshot, dropped: &[Dropped], of: Vec<Target>
             let ends = all.keys().copied().skip(1).chain([keyspace::TEMPORARY_TABLES.start]);
             let own = all.iter().zip(ends).filter(|((_, database), _)| **database == oid);
             let tables = own.map(|((id, _), end)| KeyRange::new(table(*id).start, table(end).start));
-            tables.chain([table(keyspace::LARGE_OBJECTS + oid)]).collect()
+            tables.chain([table(LargeObjects(oid).table_id())]).collect()
         }
         Target::Table(of) => {
             let kept = dropped.iter().filter(|t| t.zones().any(|zone| zone == target)).map(|t| t.table_id);
@@ -141,21 +141,16 @@ impl<'a> MovableKeys<'a> {
     }
 }
 
-/// The settings that hold under a catalog, and the [`spans`] of all their zones. Under strict constraints,
-/// what lies behind the tables no longer counts as the last table's, because its keys would follow each new
-/// table to its region. A database then gets its own large objects.
+/// The settings that hold under a catalog, and the [`spans`] of all their zones. Under strict constraints, ids
+/// far behind the last table do not count as its database's (ID2).
 pub(crate) fn zones(root: &CatalogSnapshot, dropped: &[Dropped], settings: Settings) -> (Settings, Spans) {
     let settings = localities::imply(root, settings);
     let mut all = spans(root, dropped, settings.zones());
-    if !settings.has_strict() {
-        return (settings, all);
-    }
-    let end = keyspace::table_prefix(keyspace::LARGE_OBJECTS);
-    for (target, spans) in &mut all {
-        if let Target::Database(oid) = target {
-            spans.iter_mut().filter(|span| span.contains(&end)).for_each(|span| span.end.clone_from(&end));
-            spans.push(keyspace::table_range(LargeObjects(*oid).table_id()));
-        }
+    let (end, is_strict) = (keyspace::TEMPORARY_TABLES.start, settings.has_strict());
+    for tail in all.values_mut().flatten().filter(|span| is_strict && span.end == keyspace::table_prefix(end))
+    {
+        let last = keyspace::table_of(&tail.start).unwrap_or(end);
+        tail.end = keyspace::table_prefix(ids::end_of_tail(last).min(end));
     }
     (settings, all)
 }

@@ -25,14 +25,15 @@ use isochrone_base::{Key, KeyRange, RangeSet, Timestamp, bank, keyspace};
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::TableDescriptor;
 use isochrone_kv::{BoxFuture, Error};
-use isochrone_placement::{Detached, Policy, Residency, Target};
+use isochrone_placement::{Detached, Policy, Residency, Settings, Target};
 use tokio::task::JoinSet;
 
 pub use self::detached::poll;
 use self::detached::{Owner, Record};
-pub use self::review::{Whereabouts, exposed_indexes};
+pub use self::review::{MOVING, Whereabouts, exposed_indexes};
 use crate::cleanup::Reservation;
 use crate::database::Database;
+use crate::placement::localities;
 
 /// Ranges that one write has placed at the same time. The others follow in further rounds.
 const PLACED_AT_ONCE: usize = 16;
@@ -125,11 +126,10 @@ impl Database {
     }
 
     /// The same for a table id that lies in no zone but that of its database.
-    pub fn declare_in_database(&self, database: u32, table_id: u32) -> Declared {
-        if !self.has_strict_zones() {
-            return Declared::default();
-        }
-        let values = self.policy().settings.values_of([Target::Database(database)]);
+    pub fn declare_in_database(&self, catalog: &CatalogSnapshot, table_id: u32) -> Declared {
+        let Some(stored) = self.strict_settings() else { return Declared::default() };
+        let settings = localities::imply(catalog, Settings::clone(&stored));
+        let values = settings.values_of([Target::Database(catalog.database)]);
         let keys = Detached { range: keyspace::table_range(table_id), values };
         Declared(Vec::from_iter(self.declare_spans(table_id, None, vec![keys])))
     }

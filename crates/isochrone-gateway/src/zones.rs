@@ -8,6 +8,8 @@
 //! stored. Every node also reads them every few seconds, which is all that happens before cluster version 4,
 //! and for settings of the whole cluster that cannot change where pinned rows may be.
 
+pub mod unused;
+
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock, Mutex};
 
@@ -76,6 +78,13 @@ impl Database {
         let placement = self.store().placement();
         let placement = placement.ok_or_else(|| Error::unsupported("placement in a store without nodes"))?;
         let had_pinned = self.policy().has_pinned();
+        let was_strict = self.strict_settings().is_some_and(|settings| settings.is_strict(target));
+        if was_strict
+            && values.iter().any(|(name, _)| name == "constraints")
+            && !bank::has("last-pin-frees-dropped-storage")
+        {
+            self.stay_strict().await?;
+        }
         placement.configure(target, values).await.map_err(kv_error)?;
         // Operators change the cluster's settings while nodes are down, and should not wait for their leases.
         let is_zone = |(name, _): &(String, _)| ZONE_SETTINGS.iter().any(|(known, _)| known == name);
@@ -117,29 +126,31 @@ impl Database {
         to: u32,
     ) -> Result<(), Error> {
         let Some(settings) = self.strict_settings() else { return Ok(()) };
-        let (catalog, zone_of) =
-            (self.catalog().current().of(database), |oid| Target::Table(TableRef { database, oid }));
-        let above =
-            catalog.table_by_oid(from).into_iter().flat_map(|e| catalog.partition_ancestors(&e.table));
-        let zones = Vec::from_iter([from].into_iter().chain(above.map(|table| table.oid)).map(zone_of));
-        if !zones[1..].iter().any(|zone| settings.is_strict(*zone)) {
+        let zones = Vec::from_iter(self.table_and_parents(database, from).into_iter().map(Target::Table));
+        if !zones[1..].iter().any(|zone| settings.is_strict(*zone))
+            || bank::has("detached-table-loses-its-pin")
+        {
             return Ok(());
         }
         let value = |name| zones.iter().find_map(|zone| settings.get(*zone, name)).map(str::to_owned);
-        self.configure_zone(zone_of(to), &ZONE_SETTINGS.map(|(name, _)| (name.to_owned(), value(name)))).await
+        let values = ZONE_SETTINGS.map(|(name, _)| (name.to_owned(), value(name)));
+        self.configure_zone(Target::Table(TableRef { database, oid: to }), &values).await
+    }
+
+    /// A table, which may have been dropped, and the committed tables that it is a partition of.
+    fn table_and_parents(&self, database: u32, oid: u32) -> Vec<TableRef> {
+        let catalog = self.catalog().current().of(database);
+        let above = catalog.table_by_oid(oid).into_iter().flat_map(|e| catalog.partition_ancestors(&e.table));
+        [oid].into_iter().chain(above.map(|table| table.oid)).map(|oid| TableRef { database, oid }).collect()
     }
 
     /// Was the table, or its database, pinned by a zone? The table may have been dropped since.
     pub fn has_strict_zone(&self, database: u32, oid: u32) -> bool {
-        let table = TableRef { database, oid };
         let Some(settings) = self.strict_settings() else { return false };
-        let catalog = self.catalog().current().of(table.database);
-        let above =
-            catalog.table_by_oid(table.oid).into_iter().flat_map(|e| catalog.partition_ancestors(&e.table));
-        let oids = Vec::from_iter(above.map(|parent| parent.oid).chain([table.oid]));
-        let covers = |of: TableRef| (of.database == table.database && oids.contains(&of.oid)).then_some(of);
-        let is_its =
-            |zone| zone == Target::Database(table.database) || in_other_table(zone, covers).is_some();
+        let tables = self.table_and_parents(database, oid);
+        let is_its = |zone: Target| {
+            zone == Target::Database(database) || zone.table().is_some_and(|of| tables.contains(&of))
+        };
         settings.zones().into_iter().any(|zone| settings.is_strict(zone) && is_its(zone))
     }
 
@@ -165,10 +176,7 @@ impl Database {
 
     /// Has the database, or anything in it, a zone?
     pub fn has_zones(&self, database: u32) -> bool {
-        let is_inside =
-            |target| in_other_table(target, |of| Some(of).filter(|_| of.database == database)).is_some();
-        let zones = self.policy().settings.zones();
-        zones.into_iter().any(|target| target == Target::Database(database) || is_inside(target))
+        self.policy().settings.zones().into_iter().any(|zone| zone.database() == Some(database))
     }
 
     /// The zones of all keys under a catalog, if there are strict constraints.

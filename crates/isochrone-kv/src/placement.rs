@@ -1,5 +1,6 @@
 //! Placement, as the query layer sees it. Nothing here is part of a transaction.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use isochrone_base::{KeyRange, NodeId, ShardId, Timestamp};
@@ -46,11 +47,17 @@ pub trait Placement: Send + Sync {
     fn peers_up(&self) -> usize;
     /// Up to which timestamp the replicas that this node reaches can answer reads without their leaders. Parts of the
     /// ranges without such a replica do not count. `None`: one of them may have been cleared since `intact_since`.
+    /// That goes for a silent one too, if its node was heard around `began_ns` of the monotonic clock or later.
     fn readable_within_reach<'a>(
         &'a self,
         ranges: &'a [KeyRange],
         intact_since: Timestamp,
+        began_ns: u64,
     ) -> BoxFuture<'a, Option<Timestamp>>;
+    /// Do some nodes not answer, and the shard of this key neither? It asks only if the first is so.
+    fn is_out_of_reach<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, bool>;
+    /// Removes all settings of these zones.
+    fn remove_zones<'a>(&'a self, zones: &'a BTreeSet<Target>) -> BoxFuture<'a, Result<(), Error>>;
     /// Sets all of these values or none, as [`Settings::set`] does. Nodes act on them within seconds.
     fn configure<'a>(
         &'a self,

@@ -37,6 +37,8 @@ pub trait Gateway: Send + Sync {
     fn lease_lost(&self);
     /// [`KvStore::schema_lease`] has a later end now, or the node is out of service.
     fn lease_changed(&self);
+    /// Does it have a schema lease, and the catalog and the zones that go with it?
+    fn is_settled(&self) -> bool;
     /// Says so if the schema lease has ended, and reads of the past are served all the same.
     fn describe_cut_off(&self) -> Option<String> {
         None

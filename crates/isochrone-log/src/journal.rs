@@ -7,6 +7,7 @@
 //!   JN2  The LSNs of a database's journals rise strictly in the order of the log. They depend only on the
 //!        journals up to then, so they are the same at every node, in every slot and at every reading.
 
+use futures_util::{StreamExt, stream};
 use isochrone_base::changes::{Change, ChangeKind, Position};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::{Key, KeyRange, Timestamp, TxnId, bank, keyspace, version};
@@ -24,6 +25,8 @@ const NAME_BYTES: usize = 4 + 8 + 8;
 /// No journal's LSNs reach further ahead of its commit, unless four billion changes commit within this time.
 const REACH_US: u64 = 1_000_000;
 const WINDOW_BYTES: usize = 4 << 20;
+/// Zones whose journals are deleted at the same time.
+const TRIMMED_AT_ONCE: usize = 16;
 
 /// The keys of a database's journals.
 pub fn span(database: u32) -> KeyRange {
@@ -112,9 +115,20 @@ impl Checkpoint {
     }
 }
 
-/// Deletes the committed journals of all databases.
+/// Deletes the committed journals of all databases. A zone that cannot be reached does not stop the others.
 pub async fn trim(store: &dyn KvStore) -> Result<(), Error> {
-    let mut rest = Some(keyspace::table_range(keyspace::JOURNALS));
+    let all = keyspace::table_range(keyspace::JOURNALS);
+    let policy = store.placement().and_then(|placement| placement.known_policy());
+    let parts = match policy.filter(|_| !bank::has("lost-region-stops-all-trimming")) {
+        Some(policy) => policy.parts_of(&all),
+        None => vec![all],
+    };
+    let trimmed = stream::iter(parts).map(|part| trim_range(store, part)).buffered(TRIMMED_AT_ONCE);
+    trimmed.fold(Ok(()), |all, one| std::future::ready(all.and(one))).await
+}
+
+async fn trim_range(store: &dyn KvStore, range: KeyRange) -> Result<(), Error> {
+    let mut rest = Some(range);
     while let Some(range) = rest {
         let mut txn =
             store.begin(TxnOptions { isolation: Isolation::ReadCommitted, ..TxnOptions::default() });

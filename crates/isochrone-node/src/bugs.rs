@@ -57,6 +57,7 @@ isochrone_base::bugs! {
     "lease-outlives-recovery" [LV11] "gateways keep their leases when the meta range loses commits";
     "removed-node-keeps-its-lease" [LV11] "DDL waits for the supporters of a removed node";
     "roster-misses-a-new-lease" [LV13] "a gateway whose lease has just begun is not told of a change";
+    "silent-replica-counts-as-intact" [CUT3] "a stale read counts although a replica has not vouched for it";
     "stale-read-of-a-cleared-replica" [CUT3] "a gateway that is cut off reads an index that was dropped elsewhere";
     "dead-supporters-listed" [LV12] "dead nodes count as gateways while the meta range is out";
     "upgrade-finished-early" [SIM7 SIM4] "a cluster version is raised although some nodes do not speak it";

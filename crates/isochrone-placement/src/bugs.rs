@@ -20,6 +20,7 @@ isochrone_base::bugs! {
     "merge-ignores-size" [PL4] "a merge makes a shard that is too large";
     "merge-ignores-load" [PL4 PL6] "a merge makes a shard with too much work for one node";
     "merge-ignores-zones" [PL5] "a merge joins two zones";
+    "pinned-leaders-move-in-an-outage" [RGN1] "pinned shards change their leaders for balance while a node is silent";
     "merge-ignores-boundaries" [PL5] "a merge joins keys that SPLIT AT has parted";
     "appends-never-gathered" [PL6] "a table gets lanes although one shard could do all the work";
     "split-leaves-no-lane" [PL4] "one side of a split has no lane, and so is merged again";

@@ -66,6 +66,12 @@ impl Homes {
         self.0.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back()?.1.as_ref()
     }
 
+    /// The keys inside a range at which another home begins.
+    pub fn boundaries<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Key> {
+        let behind = self.0.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
+        behind.map(|(key, _)| key).take_while(|key| range.contains(key))
+    }
+
     /// Those of some keys that lie in another zone than the first of them.
     fn strays(&self, keys: &RangeSet) -> RangeSet {
         let ranges = || self.0.iter().zip(self.0.keys().skip(1));

@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use isochrone_base::{NodeId, ShardId};
+use isochrone_base::{NodeId, ShardId, bank};
 
 use crate::memory::FAIR_HEAT;
 use crate::{Health, Node, Shard, Survey};
@@ -59,7 +59,9 @@ pub(crate) fn plan(survey: &Survey, is_busy: &[bool]) -> Vec<(ShardId, NodeId, N
         // Heat is sampled, so a small gain may be none (PL3).
         let margin = if shard.heat > 0 { FAIR_HEAT / 8 } else { 0 };
         // A new leader asks all regions for locks. A failure elsewhere must not pause pinned work (RGN1).
-        let stays = has_silent && survey.policy.zone(shard.at.ranges.start()).is_pinned();
+        let stays = has_silent
+            && survey.policy.zone(shard.at.ranges.start()).is_pinned()
+            && !bank::has("pinned-leaders-move-in-an-outage");
         let balances = may_balance && !stays && with_it(to) + margin < weights[&from];
         if *given < TRANSFERS_PER_NODE && (rank(to) < rank(from) || (rank(to) == rank(from) && balances)) {
             *given += 1;

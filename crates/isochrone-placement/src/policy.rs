@@ -85,6 +85,19 @@ pub enum Target {
 }
 
 impl Target {
+    /// The table that it is, or is a part of.
+    pub fn table(self) -> Option<TableRef> {
+        match self {
+            Target::Table(of) | Target::Index(of, _) | Target::Partition(of, _) => Some(of),
+            Target::Cluster | Target::Database(_) | Target::Node(_) => None,
+        }
+    }
+
+    /// The database that it is, or lies in.
+    pub fn database(self) -> Option<u32> {
+        if let Target::Database(oid) = self { Some(oid) } else { self.table().map(|of| of.database) }
+    }
+
     fn encode(self, out: &mut Vec<u8>) {
         if let Target::Table(table) | Target::Index(table, _) | Target::Partition(table, _) = self
             && table.database != DEFAULT_DATABASE
@@ -238,12 +251,20 @@ impl Settings {
 
     /// The databases in which any zone says that.
     fn placed_databases(&self) -> BTreeSet<u32> {
-        let database = |(target, ..): (Target, &str, &str)| match target {
-            Target::Database(oid) => Some(oid),
-            Target::Table(of) | Target::Index(of, _) | Target::Partition(of, _) => Some(of.database),
-            Target::Cluster | Target::Node(_) => None,
-        };
-        self.iter().filter(|(_, name, _)| PLACING.contains(name)).filter_map(database).collect()
+        self.iter()
+            .filter(|(_, name, _)| PLACING.contains(name))
+            .filter_map(|(of, ..)| of.database())
+            .collect()
+    }
+
+    /// Is half of the room for settings in use?
+    pub fn is_crowded(&self) -> bool {
+        self.0.len() >= SETTINGS_MAX / 2
+    }
+
+    /// Removes all values of these targets.
+    pub fn remove_zones(&mut self, zones: &BTreeSet<Target>) {
+        self.0.retain(|(target, _), _| !zones.contains(target));
     }
 
     /// Takes those of `defaults` that are not set here.
@@ -642,6 +663,14 @@ impl Policy {
     pub fn zones_in<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = (KeyRange, &'a Arc<Zone>)> {
         let starts = std::iter::once(&range.start).chain(self.boundaries(range));
         starts.map(|start| (self.span(start).intersect(range), self.zone(start)))
+    }
+
+    /// A range of rows or of movable system keys, divided so that no part needs the nodes of two zones.
+    pub fn parts_of(&self, range: &KeyRange) -> Vec<KeyRange> {
+        let cuts = Vec::from_iter(self.homes.boundaries(range).chain(self.boundaries(range)));
+        let (starts, ends) =
+            ([&range.start].into_iter().chain(cuts.clone()), cuts.into_iter().chain([&range.end]));
+        starts.zip(ends).map(|(start, end)| KeyRange { start: start.clone(), end: end.clone() }).collect()
     }
 
     /// Is any zone pinned?

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, Key, KeyRange, NodeId, Timestamp, bank, keyspace, task};
@@ -387,8 +388,20 @@ impl NodeAdvisory {
 
     async fn review_all(&self) -> Result<(), kv::Error> {
         self.lease()?;
-        let (mut result, records) = (Ok(()), KeyRange::prefix(&keyspace::ADVISORY_MANAGERS));
-        let mut rest = (!self.is_alone()).then_some(records);
+        if self.is_alone() {
+            return Ok(());
+        }
+        // Each record lies in its database's home, and one that is lost must not stop the others.
+        let records = KeyRange::prefix(&keyspace::ADVISORY_MANAGERS);
+        let parts = match self.store.placement().and_then(|placement| placement.known_policy()) {
+            Some(policy) => policy.parts_of(&records),
+            None => vec![records],
+        };
+        join_all(parts.into_iter().map(|part| self.review_range(part))).await.into_iter().collect()
+    }
+
+    async fn review_range(&self, records: KeyRange) -> Result<(), kv::Error> {
+        let (mut result, mut rest) = (Ok(()), Some(records));
         while let Some(range) = rest {
             let mut txn = self.store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
             let page = txn.scan(&range, RECORDS_PAGE).await?;

@@ -11,7 +11,7 @@
 use isochrone_base::sync::lock;
 use isochrone_base::{Bytes, Key, Timestamp, bank, keyspace, version};
 use isochrone_jobs::state;
-use isochrone_kv::{KvStore, KvTxn, Lock};
+use isochrone_kv::{KvStore, KvTxn, Lock, TxnOptions};
 use isochrone_types::Error;
 use isochrone_types::store_error::kv_error;
 
@@ -41,6 +41,17 @@ impl Notifier {
                 tracing::debug!(%error, "the shared queue of notifications is not closed yet");
             }
         }
+    }
+
+    /// Finds the fence before there is a listener, which then needs no meta range.
+    pub(crate) async fn leave_shared_queue(&self) -> Result<(), Error> {
+        let is_due = self.store.has_version(version::REGIONS) && lock(&self.fence_seen).is_none();
+        if is_due && !bank::has("first-listener-needs-the-meta-range") {
+            self.close_shared_queue().await;
+            let mut txn = self.store.begin(TxnOptions { read_only: true, ..TxnOptions::default() });
+            self.reads_shared_queue(&mut *txn, Timestamp::MAX).await?;
+        }
+        Ok(())
     }
 
     /// May the shared queue have commits above `from`? `txn` is about to read them.

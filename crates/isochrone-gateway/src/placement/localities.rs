@@ -5,7 +5,8 @@
 //! database, was given `constraints` gets no implied placement at all.
 //!
 //! Invariant ZL1: before a catalog has regions, the stored settings have a strict zone. So no node takes a
-//! policy without the catalog for complete, and no write skips the check of its place.
+//! policy without the catalog for complete, and no write skips the check of its place. The same zone
+//! outlasts the last pin, so that dropped storage keeps its own (ZR3).
 
 use std::sync::Arc;
 
@@ -20,20 +21,20 @@ use isochrone_types::store_error::kv_error;
 use crate::database::Database;
 
 /// The target of ZL1. No table has these oids, and a secondary index has no journal, so it has no keys.
-const NO_INDEX: Target = Target::Index(TableRef { database: u32::MAX, oid: 0 }, 1);
+pub(crate) const NO_INDEX: Target = Target::Index(TableRef { database: u32::MAX, oid: 0 }, 1);
 /// The voters of a shard where no setting says otherwise.
 const VOTERS: usize = 3;
 
 impl Database {
     /// ZL1.
-    pub async fn expect_regions(self: &Arc<Database>) -> Result<(), Error> {
+    pub async fn stay_strict(self: &Arc<Database>) -> Result<(), Error> {
         let Some(placement) = self.store().placement() else { return Ok(()) };
         let is_stored = placement.settings().await.map_err(kv_error)?.is_strict(NO_INDEX);
         if is_stored || bank::has("regions-leave-no-zone") {
             return Ok(());
         }
         let values = [("constraints".to_owned(), Some("[+region=any]".to_owned()))];
-        self.configure_zone(NO_INDEX, &values).await
+        Box::pin(self.configure_zone(NO_INDEX, &values)).await
     }
 
     /// Was the zone of this database given `constraints`?

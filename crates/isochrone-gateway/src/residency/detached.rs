@@ -11,6 +11,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_ts, put_u64};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, bank, keyspace};
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::large_objects::LargeObjects;
 use isochrone_catalog::{CatalogSnapshot, store};
 use isochrone_jobs::Schedule;
 use isochrone_jobs::state::{self, Space};
@@ -49,10 +50,19 @@ fn table_of<'a>(root: &'a CatalogSnapshot, key: &[u8]) -> Option<&'a TableDescri
     root.everywhere().find_map(|catalog| Some(&*catalog.table_by_key_id(id)?.table))
 }
 
+/// Is this a key of a table of the catalog, or of the large objects of one of its databases?
+fn has_storage(root: &CatalogSnapshot, key: &[u8]) -> bool {
+    let has_objects =
+        |of: &CatalogSnapshot| keyspace::table_of(key) == Some(LargeObjects(of.database).table_id());
+    table_of(root, key).is_some() || root.everywhere().any(has_objects)
+}
+
 impl Owner {
     /// What this catalog lacks of these keys.
     pub fn of(root: &CatalogSnapshot, range: &KeyRange) -> Owner {
-        let Some(table) = table_of(root, &range.start) else { return Owner::Table };
+        let Some(table) = table_of(root, &range.start) else {
+            return if has_storage(root, &range.start) { Owner::Catalog } else { Owner::Table };
+        };
         let is_new = |(table_id, id): &(u32, u32)| {
             KeyRange::prefix(&keyspace::index_prefix(*table_id, *id)).contains_range(range)
                 && *id != 0
@@ -119,7 +129,7 @@ impl Record {
     fn is_in(&self, root: &CatalogSnapshot) -> bool {
         let start = &self.keys.range.start;
         match self.owner {
-            Owner::Table | Owner::Catalog => table_of(root, start).is_some(),
+            Owner::Table | Owner::Catalog => has_storage(root, start),
             Owner::Index(id) => table_of(root, start).is_some_and(|t| t.indexes.iter().any(|i| i.id == id)),
             Owner::Journals { oid, .. } => root.everywhere().any(|catalog| {
                 catalog.table_by_oid(oid).is_some()

@@ -16,7 +16,8 @@ use crate::placement::spans;
 
 /// Shards that CONFIGURE ZONE puts in place itself. Others follow in the background, or at their first write.
 const PLACED_MAX: usize = 8;
-const MOVING: &str = "rows that exist are moved in the background, and old copies remain on their former \
+/// What a statement says that gives rows another place.
+pub const MOVING: &str = "rows that exist are moved in the background, and old copies remain on their former \
                       nodes until compaction: see isochrone.misplaced";
 
 /// The objects that have keys in a range.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use isochrone_base::bank;
 use isochrone_base::sync::lock;
+use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::codec::Descriptor;
 use isochrone_catalog::oids::TEMPORARY_OIDS;
 use isochrone_types::Error;
@@ -49,6 +50,13 @@ impl Given {
     }
 }
 
+/// Does a relation, a schema or the counter of a sequence have this oid?
+fn is_in(catalog: &CatalogSnapshot, oid: u32) -> bool {
+    catalog.name_of(oid).is_some()
+        || catalog.schemas().any(|(_, own)| own == oid)
+        || catalog.sequences().any(|sequence| sequence.counter == oid)
+}
+
 /// An oid in use. It is free again when this is dropped.
 #[derive(Debug)]
 pub struct TemporaryOid {
@@ -59,13 +67,19 @@ pub struct TemporaryOid {
 }
 
 impl TemporaryOid {
-    /// A new one. It comes from the cluster's counter if the gateway has too many in use.
+    /// A new one. It comes from the cluster's counter if the gateway has too many in use, or if a stored
+    /// object has the next one.
     pub async fn new(db: &Arc<Database>) -> Result<Arc<TemporaryOid>, Error> {
         let given = &db.cleanup.temporary_oids.0;
         let free = lock(given).next_free(db.store().node().0);
+        // Before cluster version 4, the counter could reach this range.
+        let is_stored = |oid| db.catalog().current().everywhere().any(|catalog| is_in(catalog, oid));
         let oid = match free {
-            Some(oid) => oid,
-            None => db.new_oid().await?,
+            Some(oid) if !is_stored(oid) => oid,
+            _ => {
+                free.and_then(|oid| lock(given).in_use.remove(&oid));
+                db.new_oid().await?
+            }
         };
         // A cursor may have used an earlier sequence of this oid after that was dropped.
         db.sequences().forget(oid);

@@ -1,7 +1,8 @@
 //! What a node without a schema lease can still read: the past, at the replicas that it reaches. The rules are CUT1 to CUT3
 //! in `isochrone_gateway::cut_off`.
 //!
-//! How it fails: a replica that does not answer is left out. A read that needs it fails after a few attempts.
+//! How it fails: a replica on a node that has long been silent is left out. A read that needs it fails after a
+//! few attempts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use isochrone_base::{Key, KeyRange, NodeId, Timestamp, bank};
 use isochrone_shard::api::ShardClient;
 
 use super::calls::Call;
-use super::{Cluster, OFFSET_MAX};
+use super::{Cluster, OFFSET_MAX, SILENT_AFTER};
 
 /// Longest wait for another node's replicas.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -42,13 +43,20 @@ impl Cluster {
         &self,
         ranges: &[KeyRange],
         since: Timestamp,
+        began_ns: u64,
     ) -> Option<Timestamp> {
         let (own, mut asked) = (self.identity.node, BTreeMap::<NodeId, Vec<Key>>::new());
+        let may_have_served = |node: NodeId| {
+            let heard_ns = self.peers_lock().get(&node).map(|peer| peer.heard_ns);
+            node == own || heard_ns.is_some_and(|ns| ns + SILENT_AFTER.as_nanos() as u64 > began_ns)
+        };
         for range in ranges {
             for key in self.router.route(range).into_iter().map(|part| part.intersect(range).start) {
                 let members =
                     self.router.descriptor(&key).map(|shard| shard.members.all()).unwrap_or_default();
-                for node in members.into_iter().filter(|node| *node == own || self.is_connected(*node)) {
+                for node in
+                    members.into_iter().filter(|node| may_have_served(*node) || self.is_connected(*node))
+                {
                     asked.entry(node).or_default().push(key.clone());
                 }
             }
@@ -56,11 +64,15 @@ impl Cluster {
         let ask = |(node, keys): (NodeId, Vec<Key>)| async move {
             let answer =
                 self.order::<Vec<Readable>>(node, &Call::Readable(keys.clone()), ANSWER_WAIT_MAX).await;
-            (node, keys.into_iter().zip(answer.unwrap_or_default()))
+            (node, answer.ok().map(|answer| keys.into_iter().zip(answer)))
         };
         // The replica here goes first, and otherwise the one that lags most.
         let mut parts = BTreeMap::<Key, (bool, Timestamp)>::new();
         for (node, answers) in join_all(asked.into_iter().map(ask)).await {
+            if answers.is_none() && may_have_served(node) && !bank::has("silent-replica-counts-as-intact") {
+                return None;
+            }
+            let answers = answers.into_iter().flatten();
             for (key, (readable, intact_since)) in answers.filter_map(|(key, answer)| Some((key, answer?))) {
                 // Its clock may be behind that of who has cleared it.
                 let is_intact = intact_since.plus_micros(OFFSET_MAX.as_micros() as u64) < since;

@@ -89,3 +89,14 @@ fn detached_keys_take_the_zones_that_covered_them() {
     assert_eq!(detached, Policy::new(settings, &spans));
     assert_eq!(detached.span(&entries.start), entries);
 }
+
+#[test]
+fn pinned_leaders_are_not_balanced_while_a_node_is_silent() {
+    isochrone_base::bank::assert_finds("pinned-leaders-move-in-an-outage", || {
+        let mut cluster = Cluster::new(&["region=a", "region=a", "region=a", "region=b"], 7, 3, &[]);
+        pin(&mut cluster, KeyRange::new(table_prefix(100), table_prefix(200)), "[+region=a]", true);
+        cluster.node(4).health = Health::Suspect;
+        cluster.settle();
+        assert!(cluster.leaders()[0] >= 6, "RGN1: the leaders are {:?}", cluster.leaders());
+    });
+}

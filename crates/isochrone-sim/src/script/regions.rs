@@ -3,6 +3,7 @@
 //! The regions are named 0, 1 and 2, and the nodes stand in them in turn. The meta range has a voter in each,
 //! and its leader in region 0. So a client in region 1 is far from it, and from its quorum.
 
+pub mod busy_split;
 pub mod copies;
 pub mod costs;
 pub mod cut_off;

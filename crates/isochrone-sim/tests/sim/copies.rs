@@ -55,6 +55,10 @@ fn a_statement_warns_when_it_makes_a_topic_store_rows_abroad() {
         "ALTER INDEX free_pkey CONFIGURE ZONE USING num_replicas = 1, constraints = '[+region=1]'",
         "ALTER TABLE topics.frees CONFIGURE ZONE USING num_replicas = 1, constraints = '[+region=1]'",
         "ALTER TABLE topics.ones CONFIGURE ZONE USING constraints = '[+region=2]'",
+        "CREATE TABLE parent (k text PRIMARY KEY, v text) PARTITION BY LIST (k)",
+        "CREATE TOPIC parents FOR TABLE parent",
+        "ALTER TABLE parent ATTACH PARTITION two DEFAULT",
     ];
-    assert_eq!(copies::warnings(1, statements), Ok(vec![false, true, false, true, false, true]));
+    let warned = vec![false, true, false, true, false, true, false, false, true];
+    assert_eq!(copies::warnings(1, statements), Ok(warned));
 }

@@ -30,7 +30,7 @@ backup into '/a'; backup into latest in '/a' with max_rate = 8, unencrypted;
 restore database d from latest in '/a' as of system time '-1h' with (encryption_passphrase = 'it''s');
 restore table s.t as u, v from '/a';
 backup cluster into latest in '/a' with retention = '7 days', verify; restore cluster from '/a';
-restore database d from '/a' with database = 'e', match_roles; show backups in '/a'; verify backups in '/a';
+restore database d from '/a' with database = 'e', match_roles, unpin; show backups in '/a'; verify backups in '/a';
 create schedule s for backup cluster into '/a' every '1h' full every '1d' starting 'today' with verify;
 drop schedule if exists s; show schedules; purge dropped tables; purge dropped table s.t;
 restore table t, u as v as of system time '-1h'; restore table t as of system time 1;

@@ -277,8 +277,26 @@ impl Placement for Cluster {
         &'a self,
         ranges: &'a [KeyRange],
         intact_since: isochrone_base::Timestamp,
+        began_ns: u64,
     ) -> BoxFuture<'a, Option<isochrone_base::Timestamp>> {
-        Box::pin(self.readable_at_replicas(ranges, intact_since))
+        Box::pin(self.readable_at_replicas(ranges, intact_since, began_ns))
+    }
+
+    fn is_out_of_reach<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, bool> {
+        Box::pin(async move { self.peers_up() < self.network.peers().len() && !self.answers_for(key).await })
+    }
+
+    fn remove_zones<'a>(
+        &'a self,
+        zones: &'a std::collections::BTreeSet<Target>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let remove = |stored: &mut super::Stored| {
+                stored.settings.remove_zones(zones);
+                Ok(())
+            };
+            self.edit(&remove).await.map(drop)
+        })
     }
 
     fn configure<'a>(

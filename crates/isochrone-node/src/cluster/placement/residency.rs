@@ -21,7 +21,7 @@ use std::time::Duration;
 use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::limits::INDEX_PREFIX_BYTES;
 use isochrone_base::sync::lock;
-use isochrone_base::{KeyRange, NodeId, RangeSet, ShardId, bank, keyspace};
+use isochrone_base::{KeyRange, NodeId, RangeSet, ShardId, bank, keyspace, version};
 use isochrone_kv::placement::Placed;
 use isochrone_kv::sequence::{Sequences, head};
 use isochrone_kv::{Error, ScanOptions};
@@ -30,7 +30,6 @@ use isochrone_placement::{
 };
 
 use crate::cluster::Cluster;
-use crate::cluster::background::SECOND;
 use crate::cluster::calls::Call;
 use crate::cluster::message::Message;
 use crate::cluster::routes::descriptor;
@@ -134,7 +133,10 @@ impl Cluster {
     /// Before each step of a change of members: fails if strict constraints rule out a node that it would
     /// add.
     pub(in crate::cluster) async fn admit_members(&self, admission: &mut Admission<'_>) -> Result<(), Error> {
-        let is_strict = self.placing.known_settings().is_none_or(|settings| settings.has_strict());
+        // Only a gateway that serves has been told of the cluster's first pin (ZN1).
+        let may_lag = self.version().has(version::REGIONS)
+            && self.liveness.gateway().is_some_and(|gateway| !gateway.is_settled());
+        let is_strict = may_lag || self.placing.known_settings().is_none_or(|settings| settings.has_strict());
         let shard = self.local.shards().get(admission.shard);
         let Some(shard) = shard.filter(|_| is_strict && !bank::has("leader-adds-any-member")) else {
             return Ok(());
@@ -240,7 +242,8 @@ impl Cluster {
         let holders = self.order::<Holders>(leader, &Call::Holders(key.to_vec()), ANSWER_WAIT_MAX).await;
         match &holders {
             Ok(holders) => self.router.hear(vec![holders.at.clone()]),
-            Err(_) => _ = self.env.timer.timeout(SECOND, self.locate(vec![key.to_vec()])).await,
+            // A read finds the leader, and wakes an idle shard that has lost its own.
+            Err(_) => _ = self.answers_for(key).await,
         }
         holders
     }
@@ -287,6 +290,12 @@ impl Cluster {
         // A node that was chosen may have failed.
         search.survey.take_if(|_| moved.is_err());
         moved.map(|()| None)
+    }
+
+    /// Can the shard of this key be read now?
+    pub(super) async fn answers_for(&self, key: &[u8]) -> bool {
+        let read = self.env.timer.timeout(ANSWER_WAIT_MAX, self.is_empty(&KeyRange::point(key))).await;
+        read.is_some_and(|read| read.is_ok())
     }
 
     async fn is_empty(&self, range: &KeyRange) -> Result<bool, Error> {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use isochrone_base::NodeId;
+use isochrone_base::{KeyRange, NodeId, keyspace};
+use isochrone_catalog::snapshot::FIRST_DATABASE;
+use isochrone_kv::{KvStore, ScanOptions, TxnOptions};
 use isochrone_types::Datum;
 
 use super::{CLIENT, FAR_ROUND_TRIP};
@@ -143,6 +145,29 @@ pub fn large_journal(seed: u64) -> Result<(), String> {
     match stage.run_marked(&[sums])? {
         found if found == [format!("{ROWS} 0")] => Ok(()),
         found => Err(format!("JN5: the changes, and those of them that are out of order, are {found:?}")),
+    }
+}
+
+/// The journals of region 1 are deleted while region 2, whose journals come first, is lost (RGN1).
+pub fn trimmed_beside_a_lost_region(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_pinned(seed, &[SCHEMA, HIERARCHY, &[SLOT]])?;
+    let oid = stage
+        .run_marked(&["INSERT INTO parent VALUES (1, 'a', '{1}')", "SELECT 'parent'::regclass::oid::text"])?;
+    let oid = oid.concat().parse().map_err(|_| "no oid")?;
+    stage.kill(NodeId(3));
+    let count = |stage: &mut Stage| {
+        stage.insist(CLIENT, move |node| async move {
+            let journals = KeyRange::prefix(&keyspace::journal_prefix(FIRST_DATABASE, &[oid]));
+            let mut txn = node.store.begin(TxnOptions::default());
+            Ok(txn.scan(&journals, ScanOptions { reverse: false, rows_max: 10 }).await?.rows.len())
+        })
+    };
+    let before = count(&mut stage)?;
+    let trim = stage.spawn(CLIENT, |node| async move { isochrone_log::journal::trim(&*node.store).await });
+    stage.wait(Duration::from_secs(10))?;
+    match (before, count(&mut stage)?) {
+        (1.., 0) => Ok(()),
+        counts => Err(format!("RGN1: before and after {:?}, the journal has {counts:?} keys", trim.take())),
     }
 }
 

@@ -207,3 +207,33 @@ pub fn index_is_dropped_elsewhere(seed: u64) -> Result<(), String> {
     let read = "SELECT count(*) FROM shared AS OF SYSTEM TIME with_max_staleness('10min') WHERE n = 40";
     expect(&mut replicas_go_on(seed, &["DROP INDEX by_n"])?, "CUT3", CLIENT, read, "57P03")
 }
+
+/// The other replicas are heard, and may answer reads, but do not say whether they were cleared.
+pub fn replicas_do_not_vouch(seed: u64) -> Result<(), String> {
+    const ASKS_A_REPLICA: [u8; 3] = [Kind::Call as u8, 1, 50];
+    let mut stage = replicas_go_on(seed, &[])?;
+    stage.intercept_payloads(|from, to, payload| {
+        match [from, to].contains(&CLIENT)
+            && (is_about_leases(payload) || payload.starts_with(&ASKS_A_REPLICA))
+        {
+            true => Action::Lose,
+            false => Action::Pass,
+        }
+    });
+    match ask(&mut stage, CLIENT, SUM) {
+        refusal if refusal.contains("are silent") => Ok(()),
+        got => Err(format!("CUT3: a stale read gives {got}")),
+    }
+}
+
+/// The region is cut off after it has acknowledged a change of the catalog, and before it has read that.
+pub fn change_is_told_but_not_read(seed: u64) -> Result<(), String> {
+    let mut stage = open(seed, 1, &[TURN_ON])?;
+    stage.run_sql(OUTSIDE, &["REVOKE CONNECT ON DATABASE isochrone FROM PUBLIC"])?;
+    stage.cut_region(1, true);
+    await_loss_of_leases(&mut stage)?;
+    match ask(&mut stage, CLIENT, SUM) {
+        refusal if refusal.starts_with("57P03") => Ok(()),
+        got => Err(format!("CUT1: under outdated privileges, a stale read gives {got}")),
+    }
+}

@@ -217,6 +217,17 @@ pub fn far_work_without_region_0(seed: u64, holds_all: bool) -> Result<Vec<(&'st
     Ok(costs)
 }
 
+/// A gateway has its first listener after the whole meta range is lost (RGN1).
+pub fn first_listener_without_the_meta_range(seed: u64) -> Result<(), String> {
+    let mut sessions = Sessions::open(seed, 3)?;
+    sessions.stage.set("constraints", "[+region=0]")?;
+    sessions.pin("DATABASE isochrone", 1)?;
+    sessions.stage.keep_catalogs_fresh()?;
+    sessions.stage.part_regions()?;
+    sessions.kill_region(0);
+    sessions.stays_local("RGN1", CLIENT, &["LISTEN news"]).map_err(|why| format!("RGN1: {why}"))
+}
+
 /// A table is pinned while all gateways draw from its sequence. It is truncated, gets more sequences, loses
 /// a node, and gives its sequence to a table of another region.
 pub fn sequence_follows_its_table(seed: u64) -> Result<(), String> {

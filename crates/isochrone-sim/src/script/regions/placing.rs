@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use isochrone_base::{KeyRange, NodeId, keyspace};
 use isochrone_gateway::residency;
+use isochrone_gateway::zones::unused::Unused;
 use isochrone_kv::{KvStore, ScanOptions, TxnOptions};
 use isochrone_types::Datum;
 
 use super::{CLIENT, FAR_ROUND_TRIP, far_trips_in};
 use crate::script::Stage;
+use crate::time::sleep;
 use crate::workload::sql::Client;
 
 const MARKER: &str = "Hq4vTz8kWn";
@@ -98,6 +100,72 @@ pub fn rewrite(seed: u64) -> Result<(), String> {
 pub fn truncated_partition(seed: u64) -> Result<(), String> {
     let schema = [PARTITIONED[0], PARTITIONED[1], "INSERT INTO t VALUES (1, 1, '{marker}')"];
     of_statements(seed, &schema, &["TRUNCATE t"]).map(drop)
+}
+
+/// ZR3: they also stay when the cluster's last zone is discarded.
+pub fn last_pin_is_discarded(seed: u64) -> Result<(), String> {
+    let schema = [TABLE, "ALTER TABLE t {pin}", "INSERT INTO t VALUES (1, '{marker}')"];
+    of_statements(seed, &schema, &["TRUNCATE t", "ALTER TABLE t CONFIGURE ZONE DISCARD"]).map(drop)
+}
+
+/// A partition keeps the pin of its parent when it is copied or detached.
+pub fn detached_partition(seed: u64) -> Result<(), String> {
+    let schema = [
+        "CREATE TABLE t (id int PRIMARY KEY, name text) PARTITION BY LIST (id)",
+        "CREATE TABLE part PARTITION OF t FOR VALUES IN (1)",
+        "ALTER TABLE t {pin}",
+        "INSERT INTO t VALUES (1, '{marker}')",
+    ];
+    let statements = [
+        "RESTORE TABLE part AS copy AS OF SYSTEM TIME '-1s'",
+        "ALTER TABLE t DETACH PARTITION part",
+        "SELECT count(*) FROM part NATURAL JOIN copy",
+    ];
+    let rows = of_statements(seed, &schema, &statements)?.rows;
+    if rows == [[Datum::Int8(1)]] { Ok(()) } else { Err(format!("the tables have {rows:?} in common")) }
+}
+
+/// ID2: the newest table is pinned to region 2, which is then lost. Region 1 goes on making tables.
+pub fn new_table_beside_a_lost_region(seed: u64) -> Result<(), String> {
+    let mut stage = Stage::open_guarded(seed, 1)?;
+    stage.run_guarded(&[
+        "ALTER DATABASE isochrone {pin}",
+        TABLE,
+        "CREATE DATABASE far",
+        "ALTER DATABASE far CONFIGURE ZONE USING constraints = '[+region=2]'",
+        "\\c far",
+        TABLE,
+        "INSERT INTO t VALUES (1)",
+    ])?;
+    stage.await_pinned(2, 1)?;
+    stage.wait(AFTERMATH)?;
+    stage.kill(NodeId(3));
+    stage.wait(AFTERMATH)?;
+    let work = ["TRUNCATE t", "INSERT INTO t VALUES (1, '{marker}')", "CREATE TABLE copy AS TABLE t"];
+    stage.run_guarded(&work).map_err(|why| format!("ID2: {why}"))?;
+    stage.restart(NodeId(3));
+    stage.wait(AFTERMATH)?;
+    stage.expect_counted("SELECT count(*) FROM copy", 1)
+}
+
+/// Of three pinned tables, one is dropped and one is purged. Gives the number of zones before and after each
+/// of two sweeps for unused ones.
+pub fn unused_zones(seed: u64) -> Result<Vec<usize>, String> {
+    let mut stage = Stage::open_guarded(seed, 1)?;
+    for name in ["kept", "dropped", "purged"] {
+        stage.run_guarded(&[&format!("CREATE TABLE {name} ()"), &format!("ALTER TABLE {name} {PIN}")])?;
+    }
+    stage.run_guarded(&["DROP TABLE dropped, purged", "PURGE DROPPED TABLE purged"])?;
+    stage.with_frontend(CLIENT, |frontend, _| async move {
+        let (db, unused) = (frontend.database(), Unused::default());
+        let mut counts = vec![db.policy().settings.zones().len()];
+        for _ in 0..2 {
+            unused.sweep(db, AFTERMATH).await?;
+            counts.push(db.policy().settings.zones().len());
+            sleep(AFTERMATH).await;
+        }
+        Ok(counts)
+    })
 }
 
 /// ZR3: the journals of a table stay, although its locality has gone with it.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use isochrone_base::{Bytes, NodeId, keyspace};
-use isochrone_kv::KvStore;
 use isochrone_node::cluster::liveness::LEASE;
 use isochrone_node::cluster::message::Kind;
 use isochrone_shard::wire::Request;
@@ -82,13 +81,17 @@ pub fn oids_are_skipped(seed: u64) -> Result<(), String> {
     let mut stage = Stage::open_regions(seed, 1)?;
     stage.wait(LEASE)?;
     stage.run_sql(CLIENT, &["CREATE TABLE earlier (id int)"])?;
-    stage.with_frontend(LEADER, |_, node| async move {
-        let store: std::sync::Arc<dyn KvStore> = node.store.clone();
-        isochrone_catalog::store::skip_oids(&store, SKIPPED).await
+    let own = stage.with_frontend(LEADER, |frontend, _| async move {
+        let db = frontend.database();
+        db.new_oid().await?;
+        db.skip_oids(SKIPPED).await?;
+        db.new_oid().await
     })?;
     stage.run_sql(LEADER, &["CREATE SCHEMA restored"])?;
     let check = format!("SELECT 1 WHERE 'later'::regclass::oid::int8 >= {SKIPPED}");
-    match stage.run_sql(CLIENT, &["CREATE TABLE later (id int)", &check])?.is_empty() {
+    match stage.run_sql(CLIENT, &["CREATE TABLE later (id int)", &check])?.is_empty()
+        || u64::from(own) < SKIPPED
+    {
         true => Err("ID1: an oid is given out that was skipped".into()),
         false => Ok(()),
     }

@@ -23,20 +23,6 @@ fn stays_home(schema: &[&str], statements: &[&str], rows: i64) {
 }
 
 #[test]
-fn the_schedules_of_the_bank_pass() {
-    let all = [
-        placing::first_row,
-        placing::rewrite,
-        placing::truncated_partition,
-        placing::dropped_beside_a_slot,
-        placing::copied_database,
-        placing::existing_rows,
-        placing::late_order,
-    ];
-    assert_eq!(all.map(|schedule| schedule(1)), all.map(|_| Ok(())));
-}
-
-#[test]
 fn a_table_is_written_as_soon_as_it_is_pinned() {
     let misplaced = "SELECT count(*) FROM isochrone.misplaced WHERE \"table\" = 't'";
     stays_home(&[], &[TABLE, PIN_TABLE, misplaced], 0);
@@ -172,19 +158,8 @@ fn new_storage_needs_a_majority_of_its_region() {
 }
 
 #[test]
-fn a_partition_keeps_its_parents_pin_when_it_is_copied_or_detached() {
-    let schema = [
-        "CREATE TABLE t (id int PRIMARY KEY, name text) PARTITION BY LIST (id)",
-        "CREATE TABLE part PARTITION OF t FOR VALUES IN (1)",
-        PIN_TABLE,
-        INSERT,
-    ];
-    let statements = [
-        "RESTORE TABLE part AS copy AS OF SYSTEM TIME '-1s'",
-        "ALTER TABLE t DETACH PARTITION part",
-        "SELECT count(*) FROM part NATURAL JOIN copy",
-    ];
-    stays_home(&schema, &statements, 1);
+fn only_the_zones_of_tables_that_are_long_gone_are_removed() {
+    assert_eq!(placing::unused_zones(1), Ok(vec![3, 3, 2]));
 }
 
 #[test]

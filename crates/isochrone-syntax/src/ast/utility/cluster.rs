@@ -93,6 +93,8 @@ pub enum BackupOption {
     /// The database to take from the backup of a cluster.
     Database(String),
     MatchRoles,
+    /// Regional rows may be restored outside their regions.
+    Unpin,
 }
 
 /// When backups run. The intervals and the time are as they were written.

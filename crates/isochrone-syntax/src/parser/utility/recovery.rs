@@ -96,6 +96,7 @@ impl Parser<'_> {
             "unencrypted" => Ok(BackupOption::Unencrypted),
             "verify" => Ok(BackupOption::Verify),
             "match_roles" => Ok(BackupOption::MatchRoles),
+            "unpin" => Ok(BackupOption::Unpin),
             "retention" => self.string().map(BackupOption::Retention),
             "database" => self.string().map(BackupOption::Database),
             "max_rate" if let rate @ 1.. = self.integer()? => Ok(BackupOption::MaxRate(rate)),
@@ -107,7 +108,7 @@ impl Parser<'_> {
             }
             _ => Err(Error::invalid_parameter(
                 "the options are max_rate, in MiB a second, retention, verify, database, match_roles, \
-                 unencrypted, and encryption_passphrase, which is not empty",
+                 unpin, unencrypted, and encryption_passphrase, which is not empty",
             )),
         }
     }

@@ -132,6 +132,7 @@ impl Display for BackupOption {
             Self::Unencrypted => f.write_str("unencrypted"),
             Self::Verify => f.write_str("verify"),
             Self::MatchRoles => f.write_str("match_roles"),
+            Self::Unpin => f.write_str("unpin"),
             Self::Retention(text) => write!(f, "retention = {}", quote_literal(text)),
             Self::Database(name) => write!(f, "database = {}", quote_literal(name)),
             Self::MaxRate(rate) => write!(f, "max_rate = {rate}"),

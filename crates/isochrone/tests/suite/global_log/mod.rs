@@ -6,6 +6,7 @@ mod migrate;
 mod reading;
 mod replication;
 mod restore_access;
+mod restore_regions;
 mod restore_table;
 mod retention;
 mod revert;
