@@ -75,6 +75,7 @@ async fn whole_database(
     warnings: &mut Vec<String>,
 ) -> Result<(), Error> {
     let name = &restored.name;
+    warnings.extend(restored.warning.clone());
     let target = match database::named(ctx, name) {
         Ok(oid) if LargeObjects(oid).exist(ctx.txn).await? => return Err(not_empty(name)),
         Ok(oid) => check_empty(&ctx.root().of(oid), name).map(|()| oid)?,

@@ -63,6 +63,8 @@ pub(crate) struct RestoredDatabase {
     pub large_objects: Option<u32>,
     /// The database of this cluster that the backup is from, if what is restored takes its zones.
     pub zones_of: Option<u32>,
+    /// Says that it was unpinned.
+    pub warning: Option<String>,
     /// The zones of its rows until they are in the catalog (ZR3).
     _declared: Declared,
 }
@@ -267,7 +269,7 @@ impl Attempt {
             self.job.tables.is_empty()
                 || old.table_by_oid(table).is_some_and(|e| ids.contains_key(&e.table.table_id))
         };
-        let (mut descriptors, mut grants) = (Vec::new(), None);
+        let (mut descriptors, mut grants, mut warning) = (Vec::new(), None, None);
         for (suffix, row) in Vec::from_iter(system.under(store::descriptors_of(oid).start)) {
             let (mut descriptor, mut row) = (codec::decode(row.clone())?, row.clone());
             match &mut descriptor {
@@ -296,10 +298,11 @@ impl Attempt {
                     }
                     row = codec::encode_sequence(sequence).into();
                 }
-                Descriptor::Object(object) if self.job.options.unpins => {
-                    if let Definition::Regions(regions) = &mut object.definition {
-                        regions.has_default_placement = true;
-                        row = codec::encode_object(object).into();
+                Descriptor::Object(object) if self.job.tables.is_empty() => {
+                    if let Definition::Regions(regions) = &mut object.definition
+                        && let Some(unpinned) = self.fit_regions(&name, regions).await?
+                    {
+                        (warning, row) = (Some(unpinned), codec::encode_object(object).into());
                     }
                 }
                 _ => {}
@@ -336,8 +339,7 @@ impl Attempt {
             }
             placed.objects.put(REGIONS_OID, own.objects.get(REGIONS_OID).cloned());
         }
-        if let Some(regions) = placed.regions() {
-            self.check_regions(&name, regions).await?;
+        if placed.regions().is_some() {
             self.db.stay_strict().await?;
         }
         placed.database = database;
@@ -355,23 +357,28 @@ impl Attempt {
             settings: settings::read(&system.0, &restored.roles, oid),
             large_objects,
             zones_of,
+            warning,
             _declared: declared,
         });
         Ok(())
     }
 
-    /// 55000 if rows of this database are pinned to a region in which the cluster has no node.
-    async fn check_regions(&self, database: &str, regions: &Regions) -> Result<(), Error> {
-        let is_pinned = self.job.tables.is_empty() && regions.replicas() == Replicas::Pinned;
-        let Some(placement) = self.db.store().placement().filter(|_| is_pinned) else { return Ok(()) };
+    /// Unpins a database that is pinned to a region without a node, and gives the warning. 55000 unless the job
+    /// allows that.
+    async fn fit_regions(&self, database: &str, regions: &mut Regions) -> Result<Option<String>, Error> {
+        let is_pinned = regions.replicas() == Replicas::Pinned;
+        let Some(placement) = self.db.store().placement().filter(|_| is_pinned) else { return Ok(None) };
         let nodes = placement.status().await.survey.nodes;
         let has_node =
             |name: &&str| nodes.keys().any(|node| placement.region_of(*node).as_deref() == Some(name));
-        let Some(missing) = regions.names().find(|name| !has_node(name)) else { return Ok(()) };
-        let message =
-            format!("database \"{database}\" is pinned to region \"{missing}\", where no node is known");
-        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_hint("Start a node there, or restore WITH unpin to store its rows elsewhere."))
+        let Some(missing) = regions.names().find(|name| !has_node(name)) else { return Ok(None) };
+        let message = format!("database \"{database}\" has region \"{missing}\", where no node is known");
+        if !self.job.options.unpins {
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Start a node there, or restore WITH unpin to let its rows lie in any region."));
+        }
+        regions.has_default_placement = true;
+        Ok(Some(format!("{message}, so none of its rows are pinned")))
     }
 
     /// The warnings of the commits near the job's moment, to the tables of `sources` that have these ids.

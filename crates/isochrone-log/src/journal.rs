@@ -123,7 +123,7 @@ pub async fn trim(store: &dyn KvStore) -> Result<(), Error> {
         Some(policy) => policy.parts_of(&all),
         None => vec![all],
     };
-    let trimmed = stream::iter(parts).map(|part| trim_range(store, part)).buffered(TRIMMED_AT_ONCE);
+    let trimmed = stream::iter(parts).map(|part| trim_range(store, part)).buffer_unordered(TRIMMED_AT_ONCE);
     trimmed.fold(Ok(()), |all, one| std::future::ready(all.and(one))).await
 }
 

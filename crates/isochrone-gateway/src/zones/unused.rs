@@ -28,7 +28,7 @@ pub struct Unused(Mutex<BTreeMap<Target, Timestamp>>);
 
 impl Unused {
     /// Removes the zones that every call has found unused for so long.
-    pub async fn sweep(&self, db: &Database, age_min: Duration) -> Result<(), Error> {
+    pub async fn sweep(&self, db: &Arc<Database>, age_min: Duration) -> Result<(), Error> {
         let (store, now) = (&**db.store(), db.store().now());
         let Some(placement) = store.placement() else { return Ok(()) };
         // A copy or a restore has its zones before the catalog has its tables. So these come first.
@@ -58,6 +58,9 @@ impl Unused {
         };
         if old.is_empty() || is_writing {
             return Ok(());
+        }
+        if db.has_strict_zones() {
+            db.stay_strict().await?;
         }
         placement.remove_zones(&old).await.map_err(kv_error)
     }

@@ -8,7 +8,7 @@
 //!
 //! Invariant L7: a steady stream of prepares does not keep a split from happening. A pinned piece is found by
 //! a key far ahead of its writes (CM9), and so lies across most cuts. While a split waits for such pieces,
-//! the leader holds new ones back, for at most [`HOLD_MAX`] in each [`HOLD_EVERY`].
+//! the leader holds new ones back. It gives up after [`HOLD_MAX`], and tries again after [`HOLD_EVERY`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use isochrone_base::{INIT_TERM, Key, KeyRange, LogIndex, RangeSet, ShardId, Time
 use isochrone_storage::WriteBatch;
 
 use crate::api::{Error, Mode, Piece};
+use crate::config::us;
 use crate::replica::command::{Command, find_key};
 use crate::replica::outcome::Outcome;
 use crate::replica::record::{PreparedPiece, RecordKey, Replicated};
@@ -34,14 +35,14 @@ const HOLD_EVERY: Duration = Duration::from_secs(10);
 
 /// A split that waits for prepared pieces (L7).
 pub(crate) struct WaitingSplit {
+    /// Empty once it has given up.
     leaving: RangeSet,
-    /// By the monotonic clock.
-    since_ns: u64,
+    since: Timestamp,
 }
 
 impl WaitingSplit {
-    fn is_younger_than(&self, age: Duration, now_ns: u64) -> bool {
-        Duration::from_nanos(now_ns.saturating_sub(self.since_ns)) < age
+    fn is_younger_than(&self, age: Duration, now: Timestamp) -> bool {
+        now < self.since.plus_micros(us(age))
     }
 }
 
@@ -74,6 +75,12 @@ impl Cut {
 }
 
 impl PreparedPiece {
+    /// Is it found by a key ahead of its writes (CM9), and not part of a large transaction?
+    fn is_pinned_and_brief(&self) -> bool {
+        self.piece.mode != Mode::Staged
+            && self.piece.writes.first().is_some_and(|w| w.key != self.piece.find_key())
+    }
+
     /// Would a split that takes these keys away part its writes?
     fn lies_across(&self, leaving: &RangeSet) -> bool {
         let (writes, leaves) = (&self.piece.writes, leaving.contains(self.piece.find_key()));
@@ -183,11 +190,15 @@ impl Shard {
         }
         // The resolution of the others was proposed just before.
         let stays = |p: &&Arc<PreparedPiece>| p.noticed().is_none() || p.piece.mode == Mode::Staged;
-        if let Some(p) = g.repl.prepared.values().filter(stays).find(|p| p.lies_across(&leaving)).cloned() {
-            let is_found_ahead = p.piece.writes.first().is_some_and(|w| w.key != p.piece.find_key());
-            if is_found_ahead && p.piece.mode != Mode::Staged && self.hold_prepares(g, leaving) {
+        let in_the_way = g.repl.prepared.values().filter(stays).filter(|p| p.lies_across(&leaving));
+        if let Some(p) = in_the_way.min_by_key(|p| p.is_pinned_and_brief()).cloned() {
+            if p.is_pinned_and_brief() && self.hold_prepares(g, leaving) {
                 let suspect = Some(p.suspect());
                 return Ok(Evaluated::Blocked(Blocked { suspect, ..g.blocked(APPLIED, Obstacle::Prepared) }));
+            }
+            if let Some(split) = &mut g.waiting_split {
+                split.leaving = RangeSet::default();
+                g.wake(SPLIT);
             }
             return Ok(Evaluated::Answer(Some(p.suspect())));
         }
@@ -200,20 +211,22 @@ impl Shard {
 
     /// Begins to hold prepares back, unless that was done lately. False: they are not held now.
     fn hold_prepares(&self, g: &mut Inner, leaving: RangeSet) -> bool {
-        let now_ns = self.clock.monotonic_ns();
-        let since_ns = match &g.waiting_split {
-            Some(last) if last.is_younger_than(HOLD_EVERY, now_ns) => last.since_ns,
-            _ => now_ns,
+        let now = self.clock.now();
+        let since = match &g.waiting_split {
+            Some(last) if last.is_younger_than(HOLD_EVERY, now) => last.since,
+            _ => now,
         };
-        let split = g.waiting_split.insert(Box::new(WaitingSplit { leaving, since_ns }));
-        split.is_younger_than(HOLD_MAX, now_ns) && !bank::has("prepares-starve-a-split")
+        let split = g.waiting_split.insert(Box::new(WaitingSplit { leaving, since }));
+        split.is_younger_than(HOLD_MAX, now) && !bank::has("prepares-starve-a-split")
     }
 
     /// L7. `None`: this piece may be prepared.
     pub(crate) fn yield_to_split(&self, g: &mut Inner, piece: &Piece, find: &[u8]) -> Option<Blocked> {
         let split = g.waiting_split.as_ref().filter(|_| !bank::has("prepares-starve-a-split"))?;
         let leaves = split.leaving.contains(find);
-        let is_held = split.is_younger_than(HOLD_MAX, self.clock.monotonic_ns())
+        // Older commits pass, because the split of another shard may be waiting for them.
+        let is_held = piece.candidate > split.since
+            && split.is_younger_than(HOLD_MAX, self.clock.now())
             && piece.writes.iter().any(|w| split.leaving.contains(&w.key) != leaves);
         is_held.then(|| g.blocked(SPLIT, Obstacle::Split))
     }

@@ -10,6 +10,7 @@ use isochrone_base::{KeyRange, NodeId, keyspace};
 use isochrone_gateway::residency;
 use isochrone_gateway::zones::unused::Unused;
 use isochrone_kv::{KvStore, ScanOptions, TxnOptions};
+use isochrone_placement::Target;
 use isochrone_types::Datum;
 
 use super::{CLIENT, FAR_ROUND_TRIP, far_trips_in};
@@ -158,10 +159,12 @@ pub fn unused_zones(seed: u64) -> Result<Vec<usize>, String> {
     stage.run_guarded(&["DROP TABLE dropped, purged", "PURGE DROPPED TABLE purged"])?;
     stage.with_frontend(CLIENT, |frontend, _| async move {
         let (db, unused) = (frontend.database(), Unused::default());
-        let mut counts = vec![db.policy().settings.zones().len()];
+        let count =
+            || db.policy().settings.zones().iter().filter(|zone| matches!(zone, Target::Table(_))).count();
+        let mut counts = vec![count()];
         for _ in 0..2 {
             unused.sweep(db, AFTERMATH).await?;
-            counts.push(db.policy().settings.zones().len());
+            counts.push(count());
             sleep(AFTERMATH).await;
         }
         Ok(counts)
