@@ -6,8 +6,9 @@
 A real kube-apiserver must accept the manifests, and docker-compose must read its file. The commands and the
 environment that they give back then run as processes, each in a network namespace of its own, as the image's
 user and with read-only secrets. A real Prometheus scrapes the second cluster while its nodes fail.
-Needs iproute2, psql, curl, openssl, etcd, kube-apiserver, kubectl, docker-compose and prometheus.
-Nothing leaves the namespaces.
+Clients of Kafka and etcd use both clusters at the addresses that the nodes advertise.
+Needs iproute2, psql, curl, openssl, socat, kcat, etcd, etcdctl, kube-apiserver, kubectl, docker-compose and
+prometheus. Nothing leaves the namespaces.
 """
 
 import argparse
@@ -16,14 +17,15 @@ import dataclasses
 import json
 import os
 import shutil
+import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
-from harness.checks import Failure, check, within
+from harness.checks import Failure, check, require, within
 from harness.namespaces import HUB, add_hosts, isolate
 from harness.nodes import BINARY
 from harness.processes import Process, attempt, directory, run, show
@@ -43,7 +45,8 @@ def make_network() -> None:
     add_hosts(3)
     hosts = "127.0.0.1 localhost\n"
     for n in 1, 2, 3:
-        hosts += f"192.0.2.{n} node{n} isochrone-{n - 1}.isochrone-nodes\n"
+        pod = f"isochrone-{n - 1}.isochrone-nodes"
+        hosts += f"192.0.2.{n} node{n} {pod} {pod}.default.svc\n"
     Path("hosts").write_text(hosts + "192.0.2.2 isochrone.default.svc\n")
     run("mount", "--bind", "hosts", "/etc/hosts")
 
@@ -78,8 +81,11 @@ class Container:
         return [*place, *user, "env", "-i", *variables, "./isochrone", *map(outside, self.arguments)]
 
 
-def accepted_stateful_set() -> Any:
-    """As the API server has stored it. Its pods must meet the restricted Pod Security Standard."""
+def accepted_objects() -> dict[tuple[str, str], Any]:
+    """Their specifications by kind and name, as the API server has stored them.
+
+    The pods must meet the restricted Pod Security Standard.
+    """
     run("openssl", "genrsa", "-out", "accounts.key", "2048")
     Path("tokens.csv").write_text("token,admin,1,system:masters\n")
     server = f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --cert-dir=api --bind-address=127.0.0.1
@@ -100,7 +106,8 @@ def accepted_stateful_set() -> Any:
             PACKAGING / "kubernetes.yaml",
         )
         print("ok    it accepts the manifests")
-        return json.loads(run(*kubectl, "get", "statefulset", "isochrone", "-o", "json"))
+        items = json.loads(run(*kubectl, "get", "statefulsets,services", "-o", "json"))["items"]
+        return {(each["kind"], each["metadata"]["name"]): each["spec"] for each in items}
 
 
 def pods(spec: Any) -> Iterator[Container]:
@@ -143,6 +150,59 @@ def sql(host: str, authority: str, statement: str) -> str | None:
     )
 
 
+def kcat(address: str, authority: str, password: str | None = PASSWORD) -> list[str]:
+    settings = [f"ssl.ca.location={authority}/ca.crt", "ssl.endpoint.identification.algorithm=https"]
+    if password:
+        settings += ["security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-256"]
+        settings += ["sasl.username=root", f"sasl.password={password}"]
+    else:
+        settings += ["security.protocol=SSL"]
+    return ["kcat", "-b", address, *(f"-X{each}" for each in settings)]
+
+
+def etcdctl(address: str, authority: str, password: str | None = PASSWORD) -> list[str]:
+    login = [f"--user=root:{password}"] if password else []
+    return ["etcdctl", f"--endpoints=https://{address}", f"--cacert={authority}/ca.crt", *login]
+
+
+def check_refusals(who: str, kafka: str, etcd: str, authority: str, place: Sequence[str] = ()) -> None:
+    """Each client must reach its port and fail there, while one with the password gets in."""
+    for command in [*kcat(kafka, authority), "-L"], [*etcdctl(etcd, authority), "get", "colour"]:
+        run(*place, *command)
+    commands = [["kcat", "-b", kafka, "-L", "-m2"], ["etcdctl", f"--endpoints={etcd}", "get", "colour"]]
+    for password in None, "wrong":
+        commands += [[*kcat(kafka, authority, password), "-L", "-m2"]]
+        commands += [[*etcdctl(etcd, authority, password), "get", "colour"]]
+    for command in commands:
+        done = subprocess.run([*place, *command], capture_output=True, check=False, timeout=60)
+        require(f"{who} is let in", done.returncode, command)
+    print(f"ok    {who} needs a login at the ports of Kafka and etcd")
+
+
+def check_clients(kafka: str, etcd: str, authority: str, nodes: dict[str, list[str]]) -> None:
+    """Clients begin at `kafka` and `etcd`, and must be sent on to the addresses in `nodes`."""
+
+    def brokers() -> list[str]:
+        answer = attempt(*kcat(kafka, authority), "-LJ")
+        return sorted(each["name"] for each in json.loads(answer)["brokers"]) if answer else []
+
+    def members() -> list[str]:
+        answer = attempt(*etcdctl(etcd, authority), "member", "list", "--write-out=json")
+        listed = json.loads(answer)["members"] if answer else []
+        return sorted(url for each in listed for url in each["clientURLs"])
+
+    until("Kafka's metadata names all nodes", lambda: brokers() == nodes["kafka"])
+    for address in nodes["kafka"]:
+        run(*kcat(address, authority), "-P", "-t", "events", input=address, timeout=60)
+    records = run(*kcat(kafka, authority), "-G", "readers", "-o", "beginning", "-e", "events", timeout=60)
+    check("a group reads what was produced through each", records.split() == nodes["kafka"], records)
+    until("etcd's member list names all nodes", lambda: members() == [f"https://{a}" for a in nodes["etcd"]])
+    run(*etcdctl(etcd, authority), "put", "colour", "blue")
+    values = [run(*etcdctl(each, authority), "get", "colour", "--print-value-only") for each in nodes["etcd"]]
+    check("each member has a key that was put", values == ["blue"] * 3, values)
+    check_refusals("a client", kafka, etcd, authority)
+
+
 def check_loopback(pod: Container) -> None:
     """A sidecar shares the pod's addresses, but not its environment and its files."""
     tool = dataclasses.replace(pod, arguments=["node", "ls", "--cluster", "127.0.0.1:7433"])
@@ -156,10 +216,25 @@ def check_loopback(pod: Container) -> None:
         if attempt(*command) is not None:
             sys.exit(f"FAIL  a sidecar is trusted: {command}")
     print("ok    a sidecar is not")
+    check_refusals("a sidecar", "localhost:9092", "localhost:2379", "isochrone-authority", sidecar)
+
+
+def check_services(objects: dict[tuple[str, str], Any]) -> None:
+    """There is no kube-proxy here, so a service's port must be that of the pods."""
+    ports = {}
+    for name in "isochrone", "isochrone-nodes":
+        listed = objects["Service", name]["ports"]
+        require(f"{name} maps ports", all(each["port"] == each["targetPort"] for each in listed), listed)
+        ports[name] = {each["name"]: each["port"] for each in listed}
+    kafka, etcd = (f"isochrone.default.svc:{ports['isochrone'][kind]}" for kind in ("kafka", "etcd"))
+    hosts = [f"isochrone-{n}.isochrone-nodes.default.svc" for n in range(3)]
+    nodes = {kind: [f"{host}:{port}" for host in hosts] for kind, port in ports["isochrone-nodes"].items()}
+    check_clients(kafka, etcd, "isochrone-authority", nodes)
 
 
 def check_kubernetes() -> None:
-    spec = accepted_stateful_set()["spec"]
+    objects = accepted_objects()
+    spec = objects["StatefulSet", "isochrone"]
     (container,) = spec["template"]["spec"]["containers"]
     probes = [container[kind]["httpGet"]["path"] for kind in ("livenessProbe", "readinessProbe")]
     containers = list(pods(spec))
@@ -177,6 +252,7 @@ def check_kubernetes() -> None:
         zones = "SELECT string_agg(locality, ' ' ORDER BY locality) FROM isochrone.nodes WHERE locality <> ''"
         until("the nodes have their pods' zones", lambda: ask(zones) == "zone=a zone=b")
         until("a role without a password is created", lambda: ask("CREATE USER app"))
+        check_services(objects)
         check_loopback(containers[0])
         for node, each in reversed(list(zip(nodes, containers))):
             node.terminate()
@@ -221,6 +297,20 @@ def check_monitoring(nodes: list[Process]) -> None:
         until("a lost majority fires its own", lambda: "ShardsUnavailable" in alerts("firing"))
 
 
+def check_published_ports(services: Any) -> None:
+    """socat stands in for Docker's proxy. The nodes see its connections come from the bridge."""
+    published: dict[int, list[str]] = {9092: [], 2379: []}
+    with contextlib.ExitStack() as stack:
+        for name in "node1", "node2", "node3":
+            for port in (each for each in services[name]["ports"] if each["target"] in published):
+                published[port["target"]].append(f"{port['host_ip']}:{port['published']}")
+                listen = f"TCP-LISTEN:{port['published']},bind={port['host_ip']},fork,reuseaddr"
+                command = ["socat", listen, f"TCP:{name}:{port['target']}"]
+                stack.enter_context(Process("socat", command, process_group=0))
+        nodes = {"kafka": published[9092], "etcd": published[2379]}
+        check_clients("127.0.0.1:9092", "127.0.0.1:2379", "authority", nodes)
+
+
 def check_compose() -> None:
     os.environ["ISOCHRONE_INITIAL_PASSWORD"] = PASSWORD
     config = json.loads(run("docker-compose", "-f", PACKAGING / "compose.yaml", "config", "--format", "json"))
@@ -231,6 +321,7 @@ def check_compose() -> None:
         nodes = [stack.enter_context(Process(f"node{each.host}", each.command())) for each in containers]
         live = "SELECT count(*) FROM isochrone.nodes WHERE live"
         until("the compose file forms a cluster", lambda: sql("node3", "authority", live) == "3")
+        check_published_ports(config["services"])
         check_monitoring(nodes)
 
 

@@ -2,6 +2,8 @@
 #
 #   ISOCHRONE_INITIAL_PASSWORD=.. docker compose -f packaging/compose.yaml up
 #   psql -h 127.0.0.1 -p 5433 -U root isochrone
+#
+# Clients of Kafka and etcd need TLS and a login; see docs/deployment.md. They are told the published ports.
 name: isochrone
 
 x-image: &image
@@ -21,6 +23,8 @@ x-environment: &environment
   ISOCHRONE_DATA: /data
   ISOCHRONE_SQL: 0.0.0.0:5433
   ISOCHRONE_HTTP: 0.0.0.0:8433
+  ISOCHRONE_KAFKA: 0.0.0.0:9092
+  ISOCHRONE_ETCD: 0.0.0.0:2379
   ISOCHRONE_CLUSTER: 0.0.0.0:7433
   ISOCHRONE_JOIN: node1:7433,node2:7433,node3:7433
   ISOCHRONE_INIT: "true"
@@ -35,19 +39,31 @@ services:
     volumes: ["authority:/data"]
   node1:
     <<: *node
-    environment: {<<: *environment, ISOCHRONE_ADVERTISE: "node1:7433"}
+    environment:
+      <<: *environment
+      ISOCHRONE_ADVERTISE: node1:7433
+      ISOCHRONE_ADVERTISE_KAFKA: 127.0.0.1:9092
+      ISOCHRONE_ADVERTISE_ETCD: 127.0.0.1:2379
     volumes: ["node1:/data", "authority:/authority:ro"]
-    ports: ["127.0.0.1:5433:5433", "127.0.0.1:8433:8433"]
+    ports: ["127.0.0.1:5433:5433", "127.0.0.1:8433:8433", "127.0.0.1:9092:9092", "127.0.0.1:2379:2379"]
   node2:
     <<: *node
-    environment: {<<: *environment, ISOCHRONE_ADVERTISE: "node2:7433"}
+    environment:
+      <<: *environment
+      ISOCHRONE_ADVERTISE: node2:7433
+      ISOCHRONE_ADVERTISE_KAFKA: 127.0.0.1:9093
+      ISOCHRONE_ADVERTISE_ETCD: 127.0.0.1:2380
     volumes: ["node2:/data", "authority:/authority:ro"]
-    ports: ["127.0.0.1:5434:5433", "127.0.0.1:8434:8433"]
+    ports: ["127.0.0.1:5434:5433", "127.0.0.1:8434:8433", "127.0.0.1:9093:9092", "127.0.0.1:2380:2379"]
   node3:
     <<: *node
-    environment: {<<: *environment, ISOCHRONE_ADVERTISE: "node3:7433"}
+    environment:
+      <<: *environment
+      ISOCHRONE_ADVERTISE: node3:7433
+      ISOCHRONE_ADVERTISE_KAFKA: 127.0.0.1:9094
+      ISOCHRONE_ADVERTISE_ETCD: 127.0.0.1:2381
     volumes: ["node3:/data", "authority:/authority:ro"]
-    ports: ["127.0.0.1:5435:5433", "127.0.0.1:8435:8433"]
+    ports: ["127.0.0.1:5435:5433", "127.0.0.1:8435:8433", "127.0.0.1:9094:9092", "127.0.0.1:2381:2379"]
 
 volumes:
   authority:

@@ -9,6 +9,8 @@ spec:
   ports:
     - {name: sql, port: 5433}
     - {name: http, port: 8433}
+    - {name: kafka, port: 9092}
+    - {name: etcd, port: 2379}
 ---
 # Gives each node a name. Nodes must find each other before they are ready.
 apiVersion: v1
@@ -22,6 +24,8 @@ spec:
   ports:
     - {name: cluster, port: 7433}
     - {name: http, port: 8433}
+    - {name: kafka, port: 9092}
+    - {name: etcd, port: 2379}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -98,6 +102,11 @@ spec:
             - {name: ISOCHRONE_HTTP, value: "0.0.0.0:8433"}
             - {name: ISOCHRONE_CLUSTER, value: "0.0.0.0:7433"}
             - {name: ISOCHRONE_ADVERTISE, value: "$(POD).isochrone-nodes:7433"}
+            - {name: ISOCHRONE_KAFKA, value: "0.0.0.0:9092"}
+            - {name: ISOCHRONE_ETCD, value: "0.0.0.0:2379"}
+            # Clients go on to a particular node, and may be in another namespace.
+            - {name: ISOCHRONE_ADVERTISE_KAFKA, value: "$(POD).isochrone-nodes.$(NAMESPACE).svc:9092"}
+            - {name: ISOCHRONE_ADVERTISE_ETCD, value: "$(POD).isochrone-nodes.$(NAMESPACE).svc:2379"}
             - name: ISOCHRONE_JOIN
               value: isochrone-0.isochrone-nodes:7433,isochrone-1.isochrone-nodes:7433,isochrone-2.isochrone-nodes:7433
             - {name: ISOCHRONE_INIT, value: "true"}
@@ -108,6 +117,8 @@ spec:
             - {name: sql, containerPort: 5433}
             - {name: http, containerPort: 8433}
             - {name: cluster, containerPort: 7433}
+            - {name: kafka, containerPort: 9092}
+            - {name: etcd, containerPort: 2379}
           readinessProbe:
             httpGet: {path: /health/ready, port: http}
             periodSeconds: 3
