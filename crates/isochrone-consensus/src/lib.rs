@@ -133,6 +133,17 @@ pub struct SnapshotMeta {
 
 /// A snapshot's contents, piece by piece. Taken from a thread of the sender's own.
 pub trait SnapshotSource: Send {
+    /// The next question about what the follower has, given its answer to the last one. The pieces are taken
+    /// after the first `None`.
+    fn question(&mut self, _answer: Option<Bytes>) -> Result<Option<Bytes>, String> {
+        Ok(None)
+    }
+
+    /// May the sender pause after the last piece, to keep to its rate?
+    fn is_paced(&self) -> bool {
+        true
+    }
+
     /// The next piece, of about so many bytes at most; `None` at the end.
     fn next_chunk(&mut self, bytes_max: usize) -> Result<Option<Bytes>, String>;
 }
@@ -237,7 +248,7 @@ pub trait StateMachine: Send + Sync {
 
     /// Begins to replace the shard's state by a received snapshot, in the background; the log is reset already. Nothing
     /// is applied to the shard until `done` is called. After an error the replica is blank: its state counts for
-    /// nothing until another snapshot is installed.
+    /// nothing until another snapshot is installed. A large state may arrive in several snapshots that way.
     fn install(&self, shard: ShardId, snapshot: SnapshotMeta, done: InstallDone);
 
     /// The replica is no part of its group any more: begins to remove its state, in the background. Nothing is applied to

@@ -782,7 +782,7 @@ impl Store {
             Ok(()) => drop(self.active.insert(shard)),
             Err(reason) => {
                 // The log begins behind the snapshot, the state is nothing: another snapshot has to come.
-                tracing::warn!(%shard, reason, "a snapshot was not installed");
+                tracing::info!(%shard, reason, "the replica needs another snapshot");
                 let recovering = self.groups[&shard].is_recovering();
                 self.create_blank(shard, recovering);
             }

@@ -7,7 +7,7 @@ use isochrone_base::{Backpressure, Bytes, LogIndex, ShardId, Term, bank};
 use isochrone_consensus as consensus;
 use isochrone_shard::api::BoxFuture;
 use isochrone_shard::replica::snapshot::{ShardSnapshot, staged_path};
-use isochrone_shard::{Applied, ProposeError, Proposer, ShardMeta, Shards};
+use isochrone_shard::{Applied, ProposeError, Proposer, ShardMeta, Shards, SnapshotError};
 
 use crate::staging::Staging;
 
@@ -144,6 +144,11 @@ impl consensus::StateMachine for Machine {
         let _goes_on = self.runtime.spawn(async move {
             let path = staged_path(&staging.dir, shard, snapshot.index);
             let installed = crate::blocking(move || staging.install(&shards, &path)).await;
+            if let Ok(Err(error)) = &installed
+                && !matches!(error, SnapshotError::Incomplete(_))
+            {
+                tracing::warn!(%shard, %error, "a snapshot was not installed");
+            }
             let installed = installed.and_then(|r| r.map_err(|e| e.to_string()));
             if let Ok(meta) = &installed {
                 written.lock().expect("nothing panics while it is held").insert(shard, meta.applied);
@@ -181,6 +186,14 @@ impl consensus::StateMachine for Machine {
 struct Source(ShardSnapshot);
 
 impl consensus::SnapshotSource for Source {
+    fn question(&mut self, answer: Option<Bytes>) -> Result<Option<Bytes>, String> {
+        self.0.question(answer).map_err(|e| e.to_string())
+    }
+
+    fn is_paced(&self) -> bool {
+        self.0.is_paced()
+    }
+
     fn next_chunk(&mut self, bytes_max: usize) -> Result<Option<Bytes>, String> {
         self.0.next_chunk(bytes_max).map_err(|e| e.to_string())
     }

@@ -46,9 +46,16 @@ impl Staging {
     }
 
     fn install_or_keep(&self, shards: &Shards, path: &Path) -> Result<ShardMeta, SnapshotError> {
-        let meta = shards.install(&StagedReader::open(&*self.disk, path)?)?;
-        self.remove(path);
-        Ok(meta)
+        let staged = StagedReader::open(&*self.disk, path)?;
+        let installed = shards.install(&staged);
+        if let Ok(meta) = &installed {
+            let (shard, index) = (meta.shard, meta.applied);
+            tracing::info!(%shard, index, keeps_rows = staged.keeps_rows(), "a snapshot is installed");
+        }
+        if let Ok(_) | Err(SnapshotError::Incomplete(_)) = installed {
+            self.remove(path);
+        }
+        installed
     }
 
     fn remove(&self, path: &Path) {
@@ -100,7 +107,7 @@ impl Staging {
             let (before, mut refused) = (waiting.len(), Vec::new());
             for path in waiting {
                 match self.install_or_keep(shards, &path) {
-                    Ok(_) => {}
+                    Ok(_) | Err(SnapshotError::Incomplete(_)) => {}
                     Err(SnapshotError::Refused(why)) => refused.push((path, why)),
                     Err(error) => return Err(error),
                 }

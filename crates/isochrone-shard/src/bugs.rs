@@ -125,4 +125,18 @@ isochrone_base::bugs! {
     "entry-number-not-checked" [SEQ1] "an entry of a sequence is applied whatever its number is";
     "leaving-replica-is-awaited" [SIM91] "a read of a key waits for a replica that has left its group";
     "snapshot-without-unversioned-rows" [ET1 ET2 SIM14] "a snapshot leaves out the rows of sequences";
+    "drops-are-not-noted" [IC1] "a returning replica keeps rows that retention has deleted";
+    "rewrites-are-not-noted" [IC1 SIM14 SIM6] "a returning replica keeps rows that were written again";
+    "clearing-is-not-noted" [IC1] "a returning replica keeps the rows of a dropped topic";
+    "merge-is-not-noted" [IC1] "a returning replica keeps rows that have changed in another shard meanwhile";
+    "unknown-entry-counts-as-known" [IC1] "a restarted leader takes all rows for unchanged";
+    "ended-stamp-counts" [IC2] "a snapshot keeps rows that another installation has replaced";
+    "stamp-ignores-entries" [IC2] "a snapshot keeps rows that entries have changed since they were compared";
+    "digest-omits-values" [IC3] "rows with the same keys and lengths count as equal";
+    "damaged-replica-is-trusted" [IC3] "a damaged replica keeps its rows without a comparison";
+    "partial-snapshot-gives-a-replica" [IC4 SIM14 SIM6] "a replica serves after a part of its rows has arrived";
+    "base-names-all-keys" [IC4 SIM14 SIM6] "the keys that a snapshot has left count as copied";
+    "copy-begins-again" [IC5] "each partial snapshot begins at the first row";
+    "new-rows-use-up-the-allowance" [IC5] "a copy never overtakes its writers";
+    "allowance-never-grows" [IC5] "a copy never ends while many rows are written again and again";
 }

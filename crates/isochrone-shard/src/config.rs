@@ -50,6 +50,11 @@ pub struct Config {
     pub body_rows_min: usize,
     /// Parts of 64 KiB that one log entry carries of a staged piece (R31). Default 16: other commits wait for that much.
     pub entry_parts: usize,
+    /// Unversioned rows are compared in spans of about so many bytes, and a span that differs is sent whole.
+    /// Default 1 MiB.
+    pub snapshot_span_bytes: usize,
+    /// Bytes of unversioned rows after which a snapshot leaves the others to the next one. Default 256 MiB.
+    pub snapshot_bytes_max: u64,
     /// Bounds of each replica's cache of deleted ranges.
     pub dead_spans: DeadSpanLimits,
     /// Tells this process from the node's earlier and later ones, so it is drawn at random (GR6). Safety does
@@ -83,6 +88,8 @@ impl Default for Config {
             born_at: INIT_INDEX,
             body_rows_min: 64,
             entry_parts: 16,
+            snapshot_span_bytes: 1 << 20,
+            snapshot_bytes_max: 256 << 20,
             dead_spans: DeadSpanLimits::default(),
             incarnation: 0,
             memory: Budget::unlimited(),

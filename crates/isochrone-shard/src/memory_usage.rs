@@ -30,6 +30,7 @@ impl LocalShards {
         let mut segments = MemoryUsage::counted("shard.reads_of_spans", 0, 2 * (SEGMENTS_MAX + 2), 0);
         let mut told = MemoryUsage::counted("shard.closed_told", 0, PENDING_MAX, 0);
         let mut dead = MemoryUsage::counted("shard.dead_spans", 0, usize::MAX, 0);
+        let mut written = MemoryUsage::counted("shard.written_keys", 0, usize::MAX, 0);
         for shard in self.shards().all() {
             let (spans, bytes) = shard.dead_spans.memory_usage();
             most(&mut dead, spans, bytes);
@@ -44,10 +45,12 @@ impl LocalShards {
             let (of_keys, of_spans) = g.cache.held();
             most(&mut points, of_keys, of_keys * READ_BYTES);
             most(&mut segments, of_spans, of_spans * SEGMENT_BYTES);
+            let (steps, bytes) = g.written_keys.memory_usage();
+            most(&mut written, steps, bytes);
             let waiting = g.following.pending();
             most(&mut told, waiting, waiting * size_of::<(u64, Timestamp)>());
         }
-        let mut all = vec![in_flight, prepared, tombstones, points, segments, told, dead];
+        let mut all = vec![in_flight, prepared, tombstones, points, segments, told, dead, written];
         all.push(self.shards().config().activity.quiet.memory_usage());
         all.extend(self.locks().memory_usage());
         all

@@ -56,6 +56,7 @@ use crate::reads::tscache::{TsCache, key_hash};
 use crate::replica::command::{Command, Entry, LoggedPiece};
 use crate::replica::outcome::Outcome;
 use crate::replica::record::{PreparedPiece, RecordKey, Replicated};
+use crate::replica::snapshot::written::WrittenKeys;
 pub use crate::state::ShardState;
 use crate::waiting::{APPLIED, Blocked, IDLE, LEASE, LIMIT, Obstacle, SERVE, piece_hash};
 use crate::writes::pending_writes::{Latch, PendingWrite, PendingWrites};
@@ -213,6 +214,8 @@ pub(crate) struct Inner {
     recent: VecDeque<(Timestamp, bool)>,
     /// The last index that the engine is known to hold.
     pub(crate) written: LogIndex,
+    /// IC1.
+    pub(crate) written_keys: WrittenKeys,
 }
 
 /// One shard. See the module.
@@ -410,6 +413,7 @@ impl Shard {
         config.activity.note_bounds(&repl);
         let mut inner = Inner {
             pending_writes: PendingWrites::new(engine.clone()),
+            written_keys: WrittenKeys::since(repl.applied, repl.applied_term),
             pending: VecDeque::new(),
             term: 0,
             leader: None,

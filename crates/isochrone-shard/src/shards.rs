@@ -30,6 +30,7 @@ use crate::replica::outcome::{ApplyError, ApplyResult, OpenError};
 use crate::replica::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
 use crate::replica::rows::Gather;
 use crate::replica::snapshot::decode_mark;
+use crate::replica::snapshot::inventory::Stamps;
 use crate::shard::{Shard, ShardState};
 
 /// [`Shards::apply_entries`] writes a batch when it holds this much.
@@ -242,6 +243,7 @@ pub struct Shards {
     map_turn: Mutex<()>,
     /// Held while a snapshot is installed: one at a time.
     pub(crate) installs: Mutex<()>,
+    pub(crate) stamps: Mutex<Stamps>,
 }
 
 impl Shards {
@@ -336,6 +338,7 @@ impl Shards {
             map,
             map_turn: Mutex::new(()),
             installs: Mutex::new(()),
+            stamps: Mutex::default(),
         }))
     }
 

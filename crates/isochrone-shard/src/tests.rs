@@ -2,6 +2,7 @@
 
 mod backfill;
 mod between;
+mod catch_up;
 mod cluster;
 mod dead_spans;
 mod follower;

@@ -65,6 +65,8 @@ pub enum Kind {
     Relayed = 18,
     /// Locks given back or lowered, after the sender's clock, one way. Cluster version 4.
     StampedUnlock = 19,
+    /// A question about the rows that the receiver of a snapshot has. Cluster version 4.
+    Inventory = 20,
 }
 
 impl Kind {
@@ -91,6 +93,7 @@ impl Kind {
             Kind::Probe,
             Kind::Relayed,
             Kind::StampedUnlock,
+            Kind::Inventory,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

@@ -520,6 +520,7 @@ impl Cluster {
                 Kind::Relayed => Ok(this.relay_call(from, payload).await),
                 Kind::Sequence => this.answer_for_sequence(body).await,
                 Kind::Snapshot => snapshots::receive(&this, from.node, body).await,
+                Kind::Inventory => snapshots::answer(&this, body).await,
                 Kind::Gateway => match this.liveness.gateway() {
                     Some(gateway) => gateway.told(from.node, body).await,
                     None => Err("this node is starting".into()),

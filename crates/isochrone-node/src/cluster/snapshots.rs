@@ -1,10 +1,10 @@
 //! Sends and receives snapshots of shards.
 //!
-//!     leader   store loop ── source, Raft's message ──▶ task ── part 0, 1, 2 .. (bulk stream) ──▶ follower
+//!     leader   store loop ── source, Raft's message ──▶ task ── questions, then part 0, 1, 2 .. (bulk stream) ──▶ follower
 //!     follower part ──▶ staged file ── last part: synced ──▶ store loop: Raft takes it ──▶ installed in the background
 //!
 //! Invariant: Raft hears of a snapshot only when all of it is in a synced file here. So an install that a crash interrupts can
-//! be done again from the file (`staging`), and a snapshot of which a part is missing is none.
+//! be done again from the file (`staging`) unless it keeps rows (IC2), and a snapshot of which a part is missing is none.
 //!
 //! Bounds: [`SENDING_MAX`] and [`RECEIVING_MAX`] at once; more are refused, and Raft tries again. Together they keep to
 //! `snapshot_rate`. When the stream breaks the transfer resumes with the same part, [`PART_ATTEMPTS_MAX`] times. A sender
@@ -133,9 +133,16 @@ fn pause_after(cluster: &Cluster, bytes: usize) -> Duration {
     Duration::from_secs_f64(seconds).min(IDLE_MAX / 2)
 }
 
+/// A sender asks which rows are here.
+pub(crate) async fn answer(cluster: &Cluster, question: Bytes) -> Result<Bytes, String> {
+    let (shards, is_sound) = (cluster.local.shards().clone(), cluster.damage().is_none());
+    crate::blocking(move || shards.answer_sender(question, is_sound)).await?.map_err(|e| e.to_string())
+}
+
 /// A part arrives.
 pub(crate) async fn receive(cluster: &Arc<Cluster>, from: NodeId, body: Bytes) -> Result<Bytes, String> {
     let part = SnapshotPart::decode(body).map_err(|e| e.to_string())?;
+    metrics::counter!("isochrone_snapshot_received_bytes_total").increment(part.body.len() as u64);
     let shard = part.shard;
     let this = cluster.clone();
     let pause = pause_after(cluster, PART_BYTES * SENDING_MAX);
@@ -212,8 +219,32 @@ impl shell::Transport for ToPeers {
     }
 }
 
+/// A call that is repeated if its stream breaks, unless it is the first of its transfer.
+async fn call(cluster: &Cluster, to: NodeId, payload: &Bytes, is_first: bool) -> Result<Bytes, String> {
+    let mut attempt = 1;
+    loop {
+        match cluster.network.call(to, Lane::Bulk, payload.clone(), PART_WAIT_MAX).await {
+            Err(CallError::Lost(_) | CallError::NotSent(_))
+                if attempt < PART_ATTEMPTS_MAX && !is_first && cluster.live().contains(&to) =>
+            {
+                attempt += 1;
+                cluster.env.timer.sleep(PART_PAUSE).await
+            }
+            answer => return answer.map_err(|error| error.to_string()),
+        }
+    }
+}
+
 async fn send(cluster: &Cluster, sending: &Semaphore, out: OutgoingSnapshot) -> Result<usize, String> {
     let OutgoingSnapshot { to, shard, meta, message, mut source } = out;
+    let mut answer = None;
+    loop {
+        let is_first = answer.is_none();
+        let (question, again) = crate::blocking(move || (source.question(answer), source)).await?;
+        source = again;
+        let Some(question) = question? else { break };
+        answer = Some(call(cluster, to, &Kind::Inventory.wrap(&question), is_first).await?);
+    }
     let mut bytes = 0;
     for seq in 0.. {
         // Reads the engine: not on a thread that serves others.
@@ -233,22 +264,14 @@ async fn send(cluster: &Cluster, sending: &Semaphore, out: OutgoingSnapshot) -> 
             last,
         };
         let payload = Kind::Snapshot.wrap(&part.encode());
-        for attempt in 1.. {
-            match cluster.network.call(to, Lane::Bulk, payload.clone(), PART_WAIT_MAX).await {
-                Ok(_) => break,
-                Err(CallError::Lost(_) | CallError::NotSent(_))
-                    if attempt < PART_ATTEMPTS_MAX && seq > 0 && cluster.live().contains(&to) =>
-                {
-                    cluster.env.timer.sleep(PART_PAUSE).await
-                }
-                Err(error) => return Err(error.to_string()),
-            }
-        }
+        call(cluster, to, &payload, seq == 0).await?;
         if last {
             break;
         }
-        let all = payload.len() * (SENDING_MAX - sending.available_permits());
-        cluster.env.timer.sleep(pause_after(cluster, all)).await;
+        if source.is_paced() {
+            let all = payload.len() * (SENDING_MAX - sending.available_permits());
+            cluster.env.timer.sleep(pause_after(cluster, all)).await;
+        }
     }
     Ok(bytes)
 }

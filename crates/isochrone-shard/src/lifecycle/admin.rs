@@ -17,6 +17,7 @@ use crate::reads::quiet::Epoch;
 use crate::replica::command::{Command, Entry, cluster_version};
 use crate::replica::outcome::Outcome;
 use crate::replica::record::Replicated;
+use crate::replica::snapshot::written::WrittenKeys;
 use crate::service::LocalShards;
 use crate::shard::{Effect, Shard};
 use crate::shards::Shards;
@@ -259,6 +260,9 @@ impl Shards {
         if absorbed.is_some() {
             // DD1: spans from before a split have missed the writes of the right half.
             shard.dead_spans.clear();
+            if !bank::has("merge-is-not-noted") {
+                g.written_keys = WrittenKeys::since(index, term); // IC1
+            }
         }
         g.pending.push_back(effect);
         drop(g);

@@ -24,6 +24,7 @@ use crate::replica::command::{self, Command, Entry, LoggedPiece, Piggybacked, Tr
 use crate::replica::outcome::{ApplyError, ApplyResult, Outcome};
 use crate::replica::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
 use crate::replica::rows;
+use crate::replica::snapshot::written::WrittenKeys;
 use crate::shard::{Effect, Inner, Shard};
 use crate::writes::pending_writes::PendingWrite;
 
@@ -274,6 +275,7 @@ impl Shard {
         let mut clear = None;
         g.repl.applied = index;
         g.repl.applied_term = term;
+        g.written_keys.note_term(index, term);
         if let Some(entry) = entry {
             // M1.
             if entry.term == term && (!g.repl.is_frozen() || bank::has("frozen-shard-applies")) {
@@ -286,8 +288,12 @@ impl Shard {
                     g.repl.put_shard(batch); // QS3
                 }
                 let ranges = matches!(entry.command, Command::Admin(_)).then(|| g.repl.ranges.clone());
+                let is_split = matches!(entry.command, Command::Split { .. });
                 let done = match entry.command {
                     Command::Sequenced(append) => {
+                        if g.repl.ranges.contains(&append.sequence) {
+                            g.written_keys.note(index, &append, self.config.snapshot_span_bytes);
+                        }
                         Ok(g.repl.apply_append(append, head, batch, &mut versions, &mut effect))
                     }
                     command => {
@@ -301,6 +307,9 @@ impl Shard {
                         return Err(fail(reason));
                     }
                 };
+                if is_split {
+                    g.written_keys.retain(&g.repl.ranges);
+                }
                 if clear.is_some() || ranges.is_some_and(|before| before != g.repl.ranges) {
                     g.intact_since = self.clock.physical();
                 }
@@ -366,6 +375,11 @@ impl Shard {
                 PendingWrite::InFlight(_) => None,
             }
         };
+        let mut unversioned = self.engine.scan(&mvcc::Space::Unversioned.range(&range), false);
+        if unversioned.next().transpose()?.is_some() && !bank::has("clearing-is-not-noted") {
+            let g = &mut *self.lock();
+            g.written_keys = WrittenKeys::since(g.repl.applied, g.repl.applied_term); // IC1
+        }
         let rest = match at_once {
             true => mvcc::drop_range(batch, &*self.engine, &range, CLEAR_KEYS_MAX).map(|()| None)?,
             false => mvcc::clear_range_but(batch, &*self.engine, &range, CLEAR_KEYS_MAX, staged)?,

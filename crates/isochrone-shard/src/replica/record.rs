@@ -60,6 +60,8 @@ pub(crate) const SHARD: &[u8] = b"shard";
 pub(crate) const APPLIED: &[u8] = b"applied";
 /// Name of the mark of an installation among a shard's state.
 pub(crate) const INSTALLING: &[u8] = b"installing";
+/// Name of what an unfinished installation has in place already, among a shard's state.
+pub(crate) const BASE: &[u8] = b"base";
 /// Name of the mark of a replica that left its group among a shard's state.
 pub(crate) const REMOVED: &[u8] = b"removed";
 

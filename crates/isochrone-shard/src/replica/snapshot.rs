@@ -1,4 +1,4 @@
-//! Snapshots: a shard's whole replicated state on its way to a replica that the log cannot bring up to date.
+//! Snapshots: a shard's replicated state on its way to a replica that the log cannot bring up to date.
 //!
 //!     Shards::snapshot ── next_chunk ──▶ (network) ──▶ Staged::append .. finish ──▶ Shards::install ──▶ file removed
 //!
@@ -10,16 +10,20 @@
 //! lengths and checksums four bytes, most significant first. A snapshot is staged in a file under a name that ends in
 //! `.part`, and gets its own name when it is complete and synced.
 //!
+//! From cluster version 4 the sender first asks which unversioned rows the receiver has (`inventory`), and sends a
+//! bounded part of the others (`selection`). Those rows then follow the progress, and a row "omitted" ends them.
+//!
 //! Installing: (1) one batch removes the descriptor and sets the mark "installing", which lists the keys that are
 //! doomed: the replica's old range, and the new one; (2) those keys and the records are cleared, in bounded batches;
 //! (3) the rows are ingested; (4) one batch removes the mark and sets descriptor and progress; (5) the engine is
-//! flushed. Only then may the file go.
+//! flushed. Only then may the file go. Omitted rows stay in (2), and after a partial snapshot the mark stays in (4).
 //!
 //! Invariants
 //!   SN1  A snapshot is installed only where no other shard, and no other installation, covers any of its keys.
 //!   SN2  An engine holds a descriptor of a shard only with everything that belongs to it. (The batches above are in
 //!        order, and what a crash leaves of an engine is a prefix of its batches.)
 //!   SN3  Installing starts over after a crash at any point, with the same result; where it was done it does nothing.
+//!        A snapshot that keeps rows is dropped instead (IC2), and the next one goes on from what is there.
 //!   SN4  What is staged under its own name is complete, and is read and checked once more before anything is touched.
 //!   SN6  A replica whose snapshot SN1 refuses gives its old keys up. Otherwise two shards that have swapped
 //!        ranges would refuse each other's snapshots for ever. Raft has left the old state behind by then.
@@ -32,6 +36,9 @@
 //! the same or a newer snapshot is installed.
 
 mod install;
+pub(crate) mod inventory;
+pub(crate) mod selection;
+pub(crate) mod written;
 
 use std::collections::VecDeque;
 use std::io;
@@ -45,6 +52,8 @@ use isochrone_env::{Disk, DiskFile, OpenMode, Trickle};
 use isochrone_storage::mvcc::{self, Space};
 use isochrone_storage::{ScanIter, Snapshot};
 
+use self::inventory::Encoded;
+use self::selection::{Omitted, Selection};
 use crate::lifecycle::merge::{MergeId, MergeStep};
 use crate::replica::record::{APPLIED, Replicated, SHARD};
 use crate::replica::rows::Gather;
@@ -53,8 +62,13 @@ use crate::shards::Shards;
 /// Version 1 of a file's description had voters in place of members.
 const META_VERSION: u8 = 2;
 /// A chunk's version is the cluster version in which its rows lie: in version 1 nothing lies in parts, and
-/// only a shard with unversioned rows needs version 3, and only one with a set of ranges version 4.
+/// only a shard with unversioned rows needs version 3, and only one with a set of ranges, or a
+/// snapshot that may omit rows, version 4.
 const CHUNK_VERSIONS: RangeInclusive<u32> = version::OLDEST..=version::RANGE_SETS;
+/// The cluster version from which a snapshot may omit unversioned rows.
+pub const PARTIAL_SNAPSHOTS: u32 = 4;
+/// Name of the row that says what a snapshot omits, among the shard's state. No engine stores it.
+const OMITTED: &[u8] = b"omitted";
 const VERSION: u8 = 1;
 const MAGIC: &[u8] = b"isochrone snapshot 1\n";
 /// Extension of a file that is complete, and of one that is not.
@@ -86,6 +100,9 @@ pub enum SnapshotError {
     /// Nothing was touched; it may be tried again when the obstacle is gone.
     #[error("{0}")]
     Refused(String),
+    /// The snapshot is used up, and the replica needs another one (IC2, IC4).
+    #[error("{0}")]
+    Incomplete(&'static str),
     /// The bytes are not what was sent: throw the snapshot away, another one is needed.
     #[error("damaged snapshot: {0}")]
     Damaged(String),
@@ -118,6 +135,8 @@ pub struct ShardSnapshot {
     snapshot: Arc<dyn Snapshot>,
     /// Rows that come first.
     first: VecDeque<(Bytes, Bytes)>,
+    /// Chooses among the unversioned rows, if the receiver is asked.
+    selection: Option<Selection>,
     /// What is still to be scanned.
     parts: VecDeque<KeyRange>,
     rows: Option<ScanIter>,
@@ -132,9 +151,38 @@ impl ShardSnapshot {
         &self.meta
     }
 
+    /// The next question for the receiver's [`Shards::answer_sender`], given its answer to the last one. `None`:
+    /// the chunks may be taken. A snapshot that was never asked for a question is whole. Blocks.
+    ///
+    /// # Errors
+    /// The engine failed, or the answer is none; the snapshot is worth nothing then.
+    pub fn question(&mut self, answer: Option<Bytes>) -> Result<Option<Bytes>, SnapshotError> {
+        let Some(selection) = &mut self.selection else { return Ok(None) };
+        let question = selection.question(answer)?;
+        if selection.is_made() {
+            self.parts.retain(|part| part.start.first() != Some(&Space::Unversioned.byte()));
+            self.version = self.version.max(PARTIAL_SNAPSHOTS);
+        }
+        Ok(question)
+    }
+
+    /// Does the last chunk count against the sender's rate (IC5)?
+    pub fn is_paced(&self) -> bool {
+        self.selection.as_ref().is_none_or(Selection::is_paced)
+    }
+
     fn next_row(&mut self) -> Result<Option<(Bytes, Bytes)>, isochrone_storage::Error> {
         if let Some(row) = self.first.pop_front() {
             return Ok(Some(row));
+        }
+        if let Some(row) = self.selection.as_mut().map(Selection::next_row).transpose()?.flatten() {
+            return Ok(Some(row));
+        }
+        if let Some(omitted) = self.selection.take().map(Selection::finish).filter(|o| !o.keys().is_empty()) {
+            if !omitted.left.is_empty() {
+                self.parts.clear();
+            }
+            return Ok(Some((mvcc::state_key(self.meta.shard, OMITTED).into(), omitted.encode())));
         }
         loop {
             if let Some(row) = self.rows.as_mut().and_then(Iterator::next) {
@@ -425,6 +473,7 @@ pub struct StagedReader {
     ranges: RangeSet,
     epoch: u64,
     merge: Option<(MergeStep, MergeId)>,
+    omitted: Omitted,
 }
 
 impl StagedReader {
@@ -470,7 +519,7 @@ impl StagedReader {
         if at + 4 + n != length || !last {
             return damaged("it is not complete");
         }
-        let repl = rows.finish()?;
+        let (repl, omitted) = rows.finish()?;
         let described = (repl.shard, repl.applied, repl.applied_term, &repl.members);
         if described != (meta.shard, meta.index, meta.term, &meta.members) {
             return damaged(format!("it holds {described:?} and is described as {meta:?}"));
@@ -483,6 +532,7 @@ impl StagedReader {
             ranges: repl.ranges,
             epoch: repl.epoch,
             merge: repl.merge,
+            omitted,
         })
     }
 
@@ -494,6 +544,11 @@ impl StagedReader {
     /// The keys of the shard then.
     pub fn ranges(&self) -> &RangeSet {
         &self.ranges
+    }
+
+    /// Does it rely on rows that the receiver has?
+    pub fn keeps_rows(&self) -> bool {
+        !self.omitted.kept.is_empty()
     }
 
     fn chunk(&self, (at, n): (u64, u32)) -> Result<Chunk, SnapshotError> {
@@ -518,6 +573,7 @@ struct Checked {
     descriptor: Option<Bytes>,
     repl: Option<Replicated>,
     records: Gather,
+    omitted: Option<Omitted>,
 }
 
 impl Checked {
@@ -540,6 +596,7 @@ impl Checked {
         }
         let prefix = mvcc::record_prefix(shard);
         let inside = match key.first() {
+            Some(b) if *b == Space::Unversioned.byte() && self.omitted.is_some() => false,
             Some(b) if *b == Space::Data.byte() || *b == Space::Unversioned.byte() => {
                 repl.ranges.contains(mvcc::user_key(key))
             }
@@ -551,6 +608,10 @@ impl Checked {
                 }
                 true
             }
+            Some(_) if *key == mvcc::state_key(shard, OMITTED) && self.omitted.is_none() => {
+                let omitted = self.omitted.insert(Omitted::decode(value.clone())?);
+                repl.ranges.contains_set(&omitted.keys()) && !omitted.kept.overlaps_set(&omitted.left)
+            }
             _ => false,
         };
         match inside {
@@ -559,9 +620,10 @@ impl Checked {
         }
     }
 
-    fn finish(self) -> Result<Replicated, SnapshotError> {
+    fn finish(self) -> Result<(Replicated, Omitted), SnapshotError> {
         self.records.finish()?;
-        self.repl.ok_or_else(|| SnapshotError::Damaged("it is empty".into()))
+        let repl = self.repl.ok_or_else(|| SnapshotError::Damaged("it is empty".into()))?;
+        Ok((repl, self.omitted.unwrap_or_default()))
     }
 }
 
@@ -574,9 +636,10 @@ impl Shards {
     pub fn snapshot(&self, shard: ShardId) -> Result<ShardSnapshot, SnapshotError> {
         let s = self.get(shard);
         let s = s.ok_or_else(|| SnapshotError::Refused(format!("shard {shard} is not on this node")))?;
-        let snapshot = {
+        let (snapshot, written) = {
             let _between = s.applying.lock().expect("nothing panics while entries are applied");
-            self.engine.snapshot()
+            let written = s.lock().written_keys.clone();
+            (self.engine.snapshot(), written)
         };
         // Looked at afterwards: what lies in parts there was written in this version, or before.
         let mut version = self.engine.version().now().min(version::STAGING);
@@ -605,6 +668,11 @@ impl Shards {
                 parts.push_back(unversioned);
             }
         }
+        let selects = version == version::SEQUENCES && self.version().has(PARTIAL_SNAPSHOTS);
+        let selection = selects.then(|| {
+            let (at, ranges) = ((shard, repl.applied), repl.ranges.clone());
+            Selection::new(at, ranges, snapshot.clone(), written, self.config.clone())
+        });
         if repl.needs_range_sets() {
             version = version::RANGE_SETS;
         }
@@ -612,6 +680,7 @@ impl Shards {
             meta: SnapshotMeta { shard, index: repl.applied, term: repl.applied_term, members: repl.members },
             snapshot,
             first: first.into(),
+            selection,
             parts,
             rows: None,
             number: 0,

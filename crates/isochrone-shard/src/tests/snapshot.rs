@@ -78,7 +78,7 @@ fn past(rng: &SplitMix64) -> World {
     w
 }
 
-fn chunks(mut s: ShardSnapshot, bytes_max: usize) -> (SnapshotMeta, Vec<Bytes>) {
+pub(super) fn chunks(mut s: ShardSnapshot, bytes_max: usize) -> (SnapshotMeta, Vec<Bytes>) {
     let mut out = Vec::new();
     while let Some(chunk) = s.next_chunk(bytes_max).unwrap() {
         out.push(chunk);
@@ -87,7 +87,7 @@ fn chunks(mut s: ShardSnapshot, bytes_max: usize) -> (SnapshotMeta, Vec<Bytes>) 
     (s.meta().clone(), out)
 }
 
-fn stage(disk: &MemDisk, meta: &SnapshotMeta, chunks: &[Bytes]) -> Result<PathBuf, SnapshotError> {
+pub(super) fn stage(disk: &MemDisk, meta: &SnapshotMeta, chunks: &[Bytes]) -> Result<PathBuf, SnapshotError> {
     let mut staged = Staged::create(Arc::new(disk.clone()), Path::new(DIR), meta.shard, meta.index)?;
     for chunk in chunks {
         staged.append(chunk)?;
@@ -107,7 +107,7 @@ pub(super) fn open_staged(shards: &Shards, shard: ShardId, bytes_max: usize) -> 
 /// Rows of a shard as an engine holds them.
 pub(super) fn rows(engine: &dyn Reader, shard: ShardId, range: &RangeSet) -> Vec<(Bytes, Bytes)> {
     let mine = |key: &[u8]| match key[0] {
-        b'd' => range.contains(&key[1..]),
+        b'd' | b'u' => range.contains(&key[1..]),
         b'h' => range.contains(&mvcc::parse_history_key(key).unwrap().0),
         b'o' => range.contains(&mvcc::parse_overflow_key(key).unwrap()),
         _ => key[1..9] == shard.0.to_be_bytes(),
@@ -151,14 +151,14 @@ pub(super) fn same(w: &World, shard: ShardId, shards: &Shards, engine: &dyn Engi
 }
 
 /// An engine that fails from a chosen batch on, and flushes where it likes.
-struct Fragile {
+pub(super) struct Fragile {
     inner: Arc<dyn Engine>,
     batches_left: AtomicU64,
     rng: SplitMix64,
 }
 
 impl Fragile {
-    fn new(inner: Arc<dyn Engine>, batches: u64, seed: u64) -> Arc<Fragile> {
+    pub(super) fn new(inner: Arc<dyn Engine>, batches: u64, seed: u64) -> Arc<Fragile> {
         let batches_left = AtomicU64::new(batches);
         Arc::new(Fragile { inner, batches_left, rng: SplitMix64::new(seed) })
     }

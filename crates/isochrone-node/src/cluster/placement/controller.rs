@@ -3,7 +3,7 @@
 //!
 //! A round remembers nothing that matters, so the next leader of the meta range goes on from wherever this
 //! one stops. A target is dropped when it is reached, when a node that it adds is gone or ruled out, or after
-//! [`TARGET_AGE_MAX`]. A membership change without a target is brought to its nearest end.
+//! [`target_age_max`]. A membership change without a target is brought to its nearest end.
 //!
 //! Invariant PL11: a controller that has lost the meta range during a round drops its plan. A node that has
 //! stood still finds the others unhealthy, and would take their leaderships.
@@ -26,8 +26,18 @@ use crate::cluster::leaders::META_SHARD;
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// After any other, one more second for so many shards, unless nodes or settings change: surveys cost the same at any size.
 const SHARDS_PER_SECOND: usize = 250;
-/// A move that takes longer makes room for others, and is planned anew.
-const TARGET_AGE_MAX: Duration = Duration::from_secs(3_600);
+/// The time that the move of an empty shard may take.
+const TARGET_AGE_BASE: Duration = Duration::from_secs(3_600);
+/// A copy may take so many times as long as at `snapshot_rate`: four share that rate, and rows are compressed.
+const COPY_TIME_FACTOR: u64 = 16;
+/// The size of a shard that its new leader has yet to measure.
+const UNMEASURED_BYTES: u64 = 1 << 40;
+
+/// A move that takes longer makes room for others, and is planned anew. That discards what it has copied.
+fn target_age_max(bytes: Option<u64>, snapshot_rate: u64) -> Duration {
+    let seconds = bytes.unwrap_or(UNMEASURED_BYTES) / snapshot_rate.max(1);
+    TARGET_AGE_BASE.saturating_add(Duration::from_secs(seconds.saturating_mul(COPY_TIME_FACTOR)))
+}
 
 /// What is kept between rounds.
 #[derive(Default)]
@@ -41,18 +51,16 @@ fn drop_ended_targets(survey: &mut Survey) {
     let is_complete = survey.is_complete();
     let Survey { targets, shards, nodes, now, policy, .. } = survey;
     targets.retain(|id, target| {
-        let Some(Descriptor { members, ranges, .. }) =
-            shards.iter().map(|s| &s.at).find(|at| at.shard == *id)
-        else {
-            return !is_complete;
-        };
+        let Some(shard) = shards.iter().find(|shard| shard.at.shard == *id) else { return !is_complete };
+        let Descriptor { members, ranges, .. } = &shard.at;
+        let age = Duration::from_micros(now.micros().saturating_sub(target.since.micros()));
         let may_join =
             |n: &NodeId| nodes[n].health <= Health::Draining && policy.admits(ranges, &nodes[n].locality);
         let is_there = |n: &NodeId| members.voters.contains(n) || may_join(n);
         *members != target.members()
             && target.voters.iter().all(is_there)
             && target.non_voters.iter().all(|n| members.learners.contains(n) || is_there(n))
-            && *now < target.since.plus_micros(TARGET_AGE_MAX.as_micros() as u64)
+            && age < target_age_max(shard.bytes, policy.snapshot_rate)
     });
 }
 
@@ -178,5 +186,19 @@ impl Cluster {
         // Who misses it makes the replica when the leader has spoken for a while.
         let call = Call::Expect(shard.clone());
         join(self.order_all::<()>(new, &call, SECOND), self.change_members(shard, target)).await.1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_has_the_time_that_its_copy_takes() {
+        let (bytes, rate) = (100 << 30, 32 << 20);
+        let beside_three_others = Duration::from_secs(4 * bytes / rate);
+        assert!(target_age_max(Some(bytes), rate) > beside_three_others);
+        assert!(target_age_max(None, rate) > beside_three_others);
+        assert_eq!(target_age_max(Some(1 << 20), rate), TARGET_AGE_BASE);
     }
 }

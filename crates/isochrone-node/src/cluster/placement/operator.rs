@@ -308,6 +308,9 @@ impl Placement for Cluster {
             let since = |name: &str| match name {
                 "regroup_load" | "group_max_bytes" => version::RANGE_SETS,
                 "num_voters" | "voter_constraints" | "global_reads" => version::REGIONS,
+                "kafka_offsets_retention" | "kafka_topic_defaults" | "kafka_transaction_timeout_max" => {
+                    version::TOPIC_SETTINGS
+                }
                 _ if name.starts_with("etcd_") || name.starts_with("kafka_") => version::SEQUENCES,
                 _ => version::OLDEST,
             };

@@ -3,13 +3,21 @@
 use std::sync::Arc;
 
 use isochrone_base::{Bytes, KeyRange, RangeSet, ShardId, bank, version};
-use isochrone_storage::{WriteBatch, mvcc};
+use isochrone_storage::mvcc::{self, Space};
+use isochrone_storage::{Engine, Reader, ScanIter, WriteBatch};
 
-use super::{CLEAR_BATCH_KEYS, FILL_BATCH_BYTES, SnapshotError, StagedReader, VERSION, damaged, encode_mark};
+use super::inventory::{Base, Encoded};
+use super::{
+    CLEAR_BATCH_KEYS, FILL_BATCH_BYTES, OMITTED, PARTIAL_SNAPSHOTS, SnapshotError, StagedReader, VERSION,
+    damaged, encode_mark,
+};
 use crate::lifecycle::merge::MergeStep;
-use crate::replica::record::{APPLIED, INSTALLING, REMOVED, Replicated, SHARD};
+use crate::replica::record::{APPLIED, BASE, INSTALLING, REMOVED, Replicated, SHARD};
 use crate::shard::Shard;
 use crate::shards::{Map, ShardMeta, Shards};
+
+/// One batch deletes unversioned rows of about so many bytes, which it has to read.
+const CLEAR_BATCH_BYTES: usize = 4 << 20;
 
 impl Shards {
     /// Shards whose installation was interrupted, and that are not here until a snapshot of them is installed.
@@ -22,7 +30,7 @@ impl Shards {
     /// happens. When this returns, the engine's flush holds it, and the file may be removed.
     ///
     /// # Errors
-    /// See [`SnapshotError`]. `Refused`: SN1.
+    /// See [`SnapshotError`]. `Refused`: SN1. `Incomplete`: IC2 or IC4.
     pub fn install(&self, staged: &StagedReader) -> Result<ShardMeta, SnapshotError> {
         self.install_in_batches(staged, CLEAR_BATCH_KEYS, FILL_BATCH_BYTES)
     }
@@ -34,22 +42,45 @@ impl Shards {
         fill_bytes: usize,
     ) -> Result<ShardMeta, SnapshotError> {
         let _one = self.installs.lock().expect("nothing panics while a snapshot is installed");
-        let shard = staged.meta.shard;
+        let installed = self.replace(staged, clear_keys, fill_bytes);
+        self.end_stamp(staged.meta.shard);
+        installed
+    }
+
+    fn replace(
+        &self,
+        staged: &StagedReader,
+        clear_keys: usize,
+        fill_bytes: usize,
+    ) -> Result<ShardMeta, SnapshotError> {
+        let (shard, omitted) = (staged.meta.shard, &staged.omitted);
         self.remove_merged(staged)?;
         let doomed = match self.claim(staged)? {
             Claim::Done(meta) => return Ok(meta),
             Claim::Doomed(ranges) => ranges,
             Claim::GivenUp(ranges, refusal) => {
-                self.vacate(shard, &ranges, clear_keys)?;
-                self.mark_installing(shard, &RangeSet::default())?;
+                self.engine.write(mark_installing(shard, &ranges, None))?;
+                self.clear(shard, &ranges, &RangeSet::default(), clear_keys)?;
+                self.engine.write(mark_installing(shard, &RangeSet::default(), None))?;
                 self.write_map().installing.insert(shard, RangeSet::default());
                 return Err(refusal);
             }
         };
-        self.vacate(shard, &doomed, clear_keys)?;
+        let staying = omitted.keys();
+        if !staying.is_empty() {
+            self.engine.raise_version(PARTIAL_SNAPSHOTS)?; // V3
+        }
+        let base = staged.keeps_rows().then(|| staged.base(omitted.kept.clone()));
+        self.engine.write(mark_installing(shard, &doomed, base))?;
+        self.clear(shard, &doomed, &staying, clear_keys)?;
         let mut repl = self.fill(staged, fill_bytes)?;
+        if !omitted.left.is_empty() && !bank::has("partial-snapshot-gives-a-replica") {
+            self.end_partial(staged)?;
+            return Err(SnapshotError::Incomplete("a part of its rows is installed, and more follow"));
+        }
 
         let mut batch = WriteBatch::new();
+        batch.delete(mvcc::state_key(shard, BASE));
         batch.delete(mvcc::state_key(shard, INSTALLING));
         batch.delete(mvcc::state_key(shard, REMOVED));
         repl.put_shard(&mut batch);
@@ -74,19 +105,21 @@ impl Shards {
         Ok(meta)
     }
 
-    fn mark_installing(&self, shard: ShardId, doomed: &RangeSet) -> Result<(), SnapshotError> {
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, SHARD));
-        batch.delete(mvcc::state_key(shard, APPLIED));
-        batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(doomed));
+    /// IC4. The keys that the shard no longer has are free for others from here on.
+    fn end_partial(&self, staged: &StagedReader) -> Result<(), SnapshotError> {
+        let (shard, ranges) = (staged.meta.shard, &staged.ranges);
+        let copied = match bank::has("base-names-all-keys") {
+            true => ranges.clone(),
+            false => ranges.without(&staged.omitted.left),
+        };
+        let mut batch = mark_installing(shard, ranges, Some(staged.base(copied)));
+        batch.delete(mvcc::state_key(shard, REMOVED));
         self.engine.write(batch)?;
+        self.engine.flush()?;
+        let mut map = self.write_map();
+        map.installing.insert(shard, ranges.clone());
+        map.removed.remove(&shard);
         Ok(())
-    }
-
-    /// The first two steps of an installation.
-    fn vacate(&self, shard: ShardId, doomed: &RangeSet, keys: usize) -> Result<(), SnapshotError> {
-        self.mark_installing(shard, doomed)?;
-        self.clear(shard, doomed, keys)
     }
 
     /// Removes the replica of a shard that left its group, if there is one, and remembers that it did. Nothing of it must
@@ -150,21 +183,19 @@ impl Shards {
         if let Some(old) = old {
             old.retire();
         }
-        let mut batch = WriteBatch::new();
-        batch.delete(mvcc::state_key(shard, SHARD));
-        batch.delete(mvcc::state_key(shard, APPLIED));
+        let mut batch = mark_installing(shard, &doomed, None);
         batch.put(mvcc::state_key(shard, REMOVED), vec![VERSION]);
-        batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(&doomed));
         for range in doomed.iter().filter(|_| self.deletes_ranges()) {
             mvcc::drop_range(&mut batch, &*self.engine, range, CLEAR_BATCH_KEYS)?;
         }
         self.engine.write(batch)?;
-        self.clear(shard, &doomed, CLEAR_BATCH_KEYS)?;
+        self.clear(shard, &doomed, &RangeSet::default(), CLEAR_BATCH_KEYS)?;
         let mut batch = WriteBatch::new();
         batch.delete(mvcc::state_key(shard, INSTALLING));
         self.engine.write(batch)?;
         self.engine.flush()?;
         self.write_map().installing.remove(&shard);
+        self.end_stamp(shard);
         Ok(())
     }
 
@@ -209,6 +240,10 @@ impl Shards {
         if let Some(meta) = old.as_ref().map(|s| s.meta()).filter(|m| m.applied >= staged.meta.index) {
             return Ok(Claim::Done(meta));
         }
+        let applied = old.as_ref().map(|s| s.meta().applied);
+        if staged.keeps_rows() && !self.is_unchanged(shard, staged.omitted.stamp, applied) {
+            return Err(SnapshotError::Incomplete("the rows that it keeps may have changed"));
+        }
         let held = map.keys_of(shard);
         let mut doomed = held.union(&staged.ranges);
         let claim = match map.check_free(shard, &doomed) {
@@ -231,12 +266,23 @@ impl Shards {
         Ok(claim)
     }
 
-    fn clear(&self, shard: ShardId, doomed: &RangeSet, keys: usize) -> Result<(), SnapshotError> {
+    /// The second step of an installation. The unversioned rows of `staying` are not touched.
+    fn clear(
+        &self,
+        shard: ShardId,
+        doomed: &RangeSet,
+        staying: &RangeSet,
+        keys: usize,
+    ) -> Result<(), SnapshotError> {
+        for range in &doomed.without(staying) {
+            // A whole snapshot puts most rows back, which is slower under a range tombstone.
+            self.clear_unversioned(range, keys, !staying.is_empty())?;
+        }
         for range in doomed {
             let mut part = range.clone();
             loop {
                 let mut batch = WriteBatch::new();
-                let rest = mvcc::clear_range(&mut batch, &*self.engine, &part, keys)?;
+                let rest = mvcc::clear_range(&mut batch, &Versioned(&*self.engine), &part, keys)?;
                 self.engine.write(batch)?;
                 let Some(rest) = rest else { break };
                 part.start = rest;
@@ -253,6 +299,31 @@ impl Shards {
         Ok(())
     }
 
+    /// With `at_once`, what one batch does not delete goes unread, as the batches that retention has dropped.
+    fn clear_unversioned(&self, range: &KeyRange, keys: usize, at_once: bool) -> Result<(), SnapshotError> {
+        let (range, mut batch, mut bytes) = (Space::Unversioned.range(range), WriteBatch::new(), 0);
+        for row in self.engine.scan(&range, false) {
+            let (key, value) = row?;
+            if batch.len() >= keys || bytes >= CLEAR_BATCH_BYTES {
+                if at_once
+                    && self.deletes_ranges()
+                    && let Some((last, _)) = self.engine.scan(&range, true).next().transpose()?
+                {
+                    batch.delete_range(KeyRange::new(key.to_vec(), KeyRange::point(&last).end));
+                    break;
+                }
+                self.engine.write(std::mem::take(&mut batch))?;
+                bytes = 0;
+            }
+            batch.delete(key.to_vec());
+            bytes += value.len();
+        }
+        if !batch.is_empty() {
+            self.engine.write(batch)?;
+        }
+        Ok(())
+    }
+
     /// Writes all rows but descriptor and progress, which it answers.
     fn fill(&self, staged: &StagedReader, bytes: usize) -> Result<Replicated, SnapshotError> {
         let shard = staged.meta.shard;
@@ -265,6 +336,7 @@ impl Shards {
                 match &key[state.len()..] {
                     SHARD => descriptor = Some(value),
                     APPLIED => applied = Some(value),
+                    OMITTED => {}
                     _ => return damaged("it has changed since it was checked"),
                 }
             }
@@ -277,6 +349,41 @@ impl Shards {
         match (descriptor, applied) {
             (Some(descriptor), Some(applied)) => Ok(Replicated::decode(shard, descriptor, applied)?),
             _ => damaged("it has changed since it was checked"),
+        }
+    }
+}
+
+/// The first step of an installation. `base`: the rows that are in place.
+fn mark_installing(shard: ShardId, doomed: &RangeSet, base: Option<Base>) -> WriteBatch {
+    let mut batch = WriteBatch::new();
+    batch.delete(mvcc::state_key(shard, SHARD));
+    batch.delete(mvcc::state_key(shard, APPLIED));
+    batch.put(mvcc::state_key(shard, INSTALLING), encode_mark(doomed));
+    match base {
+        Some(base) => batch.put(mvcc::state_key(shard, BASE), base.encode()),
+        None => batch.delete(mvcc::state_key(shard, BASE)),
+    }
+    batch
+}
+
+impl StagedReader {
+    fn base(&self, keys: RangeSet) -> Base {
+        Base { index: self.meta.index, term: self.meta.term, keys, overruns: self.omitted.overruns }
+    }
+}
+
+/// An engine without its unversioned rows.
+struct Versioned<'a>(&'a dyn Engine);
+
+impl Reader for Versioned<'_> {
+    fn get(&self, key: &[u8]) -> isochrone_storage::Result<Option<Bytes>> {
+        if key.first() == Some(&Space::Unversioned.byte()) { Ok(None) } else { self.0.get(key) }
+    }
+
+    fn scan(&self, range: &KeyRange, reverse: bool) -> ScanIter {
+        match range.start.first() == Some(&Space::Unversioned.byte()) {
+            true => Box::new(std::iter::empty()),
+            false => self.0.scan(range, reverse),
         }
     }
 }
