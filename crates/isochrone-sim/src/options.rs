@@ -417,10 +417,12 @@ pub struct Tuning {
     pub backlog_bytes_max: usize,
     /// Longest delay of an apply job, in milliseconds.
     pub job_delay_ms_max: u64,
+    /// Bytes of unversioned rows in one snapshot. They are compared in spans of a 32nd of that.
+    pub snapshot_bytes_max: u64,
 }
 
 impl Tuning {
-    /// As shipped, but for smaller segments and tables: a run writes little.
+    /// As shipped, but for smaller segments, tables and snapshots: a run writes little.
     pub const USUAL: Tuning = Tuning {
         table_bytes: 64 << 10,
         segment_bytes: 1 << 20,
@@ -438,6 +440,7 @@ impl Tuning {
         staged_rows: 4_096,
         backlog_bytes_max: isochrone_consensus::BACKLOG_BYTES_MAX,
         job_delay_ms_max: 0,
+        snapshot_bytes_max: 32 << 10,
     };
 
     fn draw(random: &SplitMix64) -> Tuning {
@@ -459,6 +462,7 @@ impl Tuning {
             job_delay_ms_max: pick(&[2, 20, 200]),
             leases_at_once: pick(&[0, 1, 1]) == 1,
             table_bytes: pick(&[8 << 10, 16 << 10, 64 << 10]),
+            snapshot_bytes_max: pick(&[2 << 10, 8 << 10, 32 << 10]),
         }
     }
 
@@ -483,6 +487,8 @@ impl Tuning {
                 // As on a real node with 160 MB. More would break SIM22.
                 tombstones_crowded: usual.shard.tombstones_crowded / 2,
                 dead_spans: isochrone_storage::mvcc::DeadSpanLimits::TINY,
+                snapshot_bytes_max: self.snapshot_bytes_max,
+                snapshot_span_bytes: self.snapshot_bytes_max as usize / 32,
                 ..usual.shard
             },
             txn: isochrone_txn::Config {

@@ -17,6 +17,7 @@
 pub mod advisory;
 pub(crate) mod appends;
 mod calls;
+pub mod catch_up;
 pub mod cleanup;
 pub mod clock_steps;
 pub mod columns;

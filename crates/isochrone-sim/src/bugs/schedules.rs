@@ -5,10 +5,10 @@ use isochrone_base::version::NEWEST;
 
 use crate::script::regions::{copies, homes};
 use crate::script::{
-    advisory, appends, cleanup, clock_steps, columns, commits, concurrency, controllers, edits, engine,
-    exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes, notices,
-    past, queues, races, reclaims, repairs, rewrites, row_by_row, sequences, sessions, shared_snapshots,
-    slots, topics, upgrades, write_skew,
+    advisory, appends, catch_up, cleanup, clock_steps, columns, commits, concurrency, controllers, edits,
+    engine, exclusion, frozen, grants, half_failures, hubs, index_reads, jobs, lagging, leases, lost_writes,
+    notices, past, queues, races, reclaims, repairs, rewrites, row_by_row, sequences, sessions,
+    shared_snapshots, slots, topics, upgrades, write_skew,
 };
 
 /// A scripted run. The seed draws latencies and timeouts; an error begins with the invariant that broke.
@@ -35,6 +35,9 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("table-not-synced", engine::power_cuts),
     ("table-name-not-synced", engine::power_cuts),
     ("opening-trusts-the-page-cache", engine::power_cuts),
+    ("rewrites-are-not-noted", catch_up::returning_replica),
+    ("partial-snapshot-gives-a-replica", catch_up::interrupted_copy),
+    ("base-names-all-keys", catch_up::interrupted_copy),
     ("cut-log-not-doubted", lost_writes::lost_entry),
     ("lost-vote-forgotten", lost_writes::lost_vote),
     ("log-behind-rows-trusted", lost_writes::log_behind_rows),

@@ -4,6 +4,7 @@
 
 mod advisory;
 mod bank;
+mod catch_up;
 mod concurrency;
 mod copies;
 mod deadlocks;
