@@ -17,6 +17,10 @@
 //!         its first effects. A gateway repeats a batch under the same number, and gets the stored answers
 //!         or a timeout. After a restart it goes on above the numbers that it has used.
 //!   SEQ5  Linearizable rows hold every entry that was committed before they were asked for, whatever clocks do.
+//!   SEQ6  A resident sequencer starts without a request, so that its machine's deadlines hold. The
+//!         sequence's signal is raised whenever a node comes to serve its keys: when their shard begins to be
+//!         served after an election, a transfer or a split, and when a merge brings them into a shard that is
+//!         served already.
 //!
 //! How it fails: without a leader, requests wait for [`WAIT_MAX`] and then time out. One entry is in flight at a
 //! time, so all that arrives meanwhile shares the next one.

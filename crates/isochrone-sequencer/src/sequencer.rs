@@ -20,9 +20,6 @@ use crate::window::Window;
 const ENTRY_TIME: Duration = Duration::from_millis(100);
 /// No further request of a batch is evaluated when its answers have this size.
 const ANSWERS_BYTES: usize = 8 << 20;
-/// How often a resident sequencer that rests looks whether its node leads. The machine's deadlines must not wait
-/// for the next write if a change of leader has raised no signal.
-const REST_MAX: Duration = Duration::from_millis(500);
 
 /// A batch that waits for the sequencer. Dropping it tells its gateway to ask again.
 pub(crate) type Arrival = (Batch, oneshot::Sender<Reply>);
@@ -65,7 +62,8 @@ impl<M: Machine> Sequencer<M> {
         Sequencer { sequence, machine, arrivals, next: None, begun: None, awaits_answer: false, head: 0 }
     }
 
-    /// It rests while another node leads, and until the sequence is used for the first time.
+    /// It rests while another node leads, and until the sequence is used for the first time. It listens to
+    /// the signal before it looks, so it misses no change (SEQ6).
     pub(crate) async fn run(mut self) {
         let (signal, is_resident) = (self.sequence.signal.clone(), self.sequence.mode == Mode::Resident);
         loop {
@@ -83,8 +81,7 @@ impl<M: Machine> Sequencer<M> {
             tokio::select! {
                 biased;
                 arrival = self.arrivals.recv() => self.next = arrival,
-                () = changed => {}
-                () = self.sequence.env.timer.sleep(REST_MAX), if is_resident => {}
+                () = changed, if !bank::has("resting-sequencer-ignores-its-signal") => {}
             }
         }
     }

@@ -2,6 +2,8 @@
 //! [`book`] checks ET1 to ET3, and with them the sequencer's invariants.
 
 mod book;
+#[cfg(test)]
+mod wake_ups;
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -318,16 +320,17 @@ pub(crate) async fn watcher(world: Arc<World>, node: Arc<Gateway>, life: u64) ->
     repeat(&world, Client::new(&world, &node, format!("{}.{life} watcher", node.id)), follow_some).await
 }
 
-/// SIM8 and the end: a key can be put, all leases end, and the history that a watcher gives explains every answer.
+/// SIM8 and the end: all leases end without a write that would wake the sequencer (SEQ6), a key can be put,
+/// and the history that a watcher gives explains every answer.
 pub(crate) async fn check(world: &Arc<World>, node: &Arc<Gateway>) -> Result<(), Found> {
     if !node.store.has_version(version::SEQUENCES) {
         return Ok(());
     }
     let mut client = Client::new(world, node, format!("{} at {}", node.id, world.now_us()));
-    while !client.put("k/0".into(), 0).await? {}
     while client.read("lease/", 0).await?.is_none_or(|leased| !leased.is_empty()) {
         sleep(RETRY).await;
     }
+    while !client.put("k/0".into(), 0).await? {}
     while client.read("k/", 0).await?.is_none() {}
     let highest = client.told().highest;
     loop {
