@@ -5,7 +5,7 @@
 //!     store     keys and leases, as one sequence of unversioned rows (crate `isochrone-sequencer`)
 //!
 //! It stands beside SQL and does not use it. Sockets, TLS and roles are the server's, behind [`Client`]. [`Store`]
-//! and [`Watches`] know no HTTP, so the simulator runs them. Their invariants are ET1 to ET3.
+//! and [`Watches`] know no HTTP, so the simulator runs them. Their invariants are ET1 to ET5.
 //!
 //! How it fails: a request that has no answer in time gets `UNAVAILABLE`, and a write may then have been done or
 //! not. Every other error means that nothing has changed.

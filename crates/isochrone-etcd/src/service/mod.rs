@@ -5,6 +5,7 @@ mod client;
 mod cluster;
 mod elections;
 mod methods;
+mod outage;
 mod streams;
 
 use std::sync::Arc;
@@ -90,8 +91,8 @@ impl Service {
         });
         let bytes_max = if method.needs_grants() { REQUEST_BYTES_MAX } else { ANONYMOUS_BYTES_MAX };
         let inbound = Inbound::new(Box::pin(chunks), format, bytes_max, self.store.env.memory.account());
-        let needs_leader =
-            ["hasleader", "grpc-metadata-hasleader"].iter().any(|name| head.headers.contains_key(*name));
+        let is_true = |name: &str| head.headers.get(name).is_some_and(|value| value == "true");
+        let needs_leader = is_true("hasleader") || is_true("grpc-metadata-hasleader");
         let began_ns = self.store.env.clock.monotonic_ns();
         let context = Context { service: self, client, format, needs_leader };
         let answered = context.call(method, inbound).await;

@@ -1,22 +1,21 @@
 //! The calls that last: watches and the renewals of leases. They end when the node stops, or the client loses its
-//! login.
+//! login. Watches wait through an outage (ET5).
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
 use super::Context;
+use super::outage::{CHECK_EVERY, Patience};
 use crate::error::{Error, Result};
 use crate::grants::Grants;
 use crate::messages::{LeaseResponse, WatchRequest, WatchResponse};
 use crate::watch::WatchStream;
 use crate::wire::Inbound;
 
-/// How often a stream without events looks whether it may go on.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// After so many of these looks, idle watchers hear of progress if they have asked for it.
+/// After so many looks at whether the stream may go on, idle watchers hear of progress if they have asked for
+/// it.
 const CHECKS_PER_PROGRESS: u32 = 5;
 /// Renewals of one stream that are under way at a time.
 const RENEWALS_MAX: usize = 256;
@@ -55,17 +54,28 @@ impl Watching {
                 Some(next) = futures_util::future::OptionFuture::from(requests) => request = Some(next?),
                 () = self.stream.ready() => is_ready = true,
             }
-            let (grants, mut responses) = (self.context.client.grants().await?, Vec::new());
+            let (context, mut responses) = (&self.context, Vec::new());
+            let grants = loop {
+                if let Some(grants) = context.attempt(context.client.grants()).await? {
+                    break grants;
+                }
+            };
             if grants != self.grants {
                 responses = self.stream.restrict(&grants);
                 self.grants = grants;
             }
             match request {
-                Some(Some(request)) => {
-                    responses.append(&mut self.stream.request(request, &self.grants).await?)
-                }
+                Some(Some(request)) => loop {
+                    let answer = self.stream.request(request.clone(), &self.grants);
+                    if let Some(answer) = context.attempt(answer).await? {
+                        responses.extend(answer);
+                        break;
+                    }
+                },
                 Some(None) => self.requests = None,
-                None if is_ready => responses.append(&mut self.stream.responses().await?),
+                None if is_ready => {
+                    responses.extend(context.attempt(self.stream.responses()).await?.into_iter().flatten())
+                }
                 None => {}
             }
             if !responses.is_empty() {
@@ -86,6 +96,12 @@ impl Context {
             return Err(Error::STOPPED);
         }
         if self.needs_leader && self.service.watches.is_cut_off() { Err(Error::NO_LEADER) } else { Ok(()) }
+    }
+
+    /// See [`Patience::attempt`].
+    async fn attempt<T>(&self, work: impl Future<Output = Result<T>>) -> Result<Option<T>> {
+        let patience = Patience { timer: &*self.store().env.timer, needs_leader: self.needs_leader };
+        patience.attempt(work, || self.check_service()).await
     }
 
     pub(super) fn watch(

@@ -59,7 +59,7 @@ messages! {
         4 upto: i64 as int64,
         5 prev_kv: bool as bool,
         6 revision_bytes_max: u64 as uint64,
-        7 is_recent: bool as bool,
+        7 is_small: bool as bool,
     }
     /// The changes of whole revisions, up to the one before `next`. Without events, it may say that those
     /// revisions are compacted, or that there is one and it is too large.
@@ -208,7 +208,7 @@ impl Query for ChangesRequest {
     }
 
     fn is_small(&self) -> bool {
-        self.is_recent
+        self.is_small
     }
 
     /// The one reader for all watchers of a node, which asks up to the newest revision, does not.

@@ -2,6 +2,7 @@
 //! watchers that they concern.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,8 +13,10 @@ use isochrone_base::{Bytes, Key, KeyRange};
 use isochrone_sequencer::Consistency;
 use tokio::sync::Notify;
 
+use super::history::History;
+use crate::error::Result;
 use crate::messages::Event;
-use crate::store::{Changes, ChangesRequest, Store};
+use crate::store::{Changes, ChangesRequest, PAGE_BYTES, Store};
 
 /// Bytes of changes that are kept in memory, and of one revision among them.
 const RECENT_BYTES_MAX: usize = 8 << 20;
@@ -23,6 +26,10 @@ const CONFIRM_AFTER: Duration = Duration::from_secs(1);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(4);
 /// Pause after the changes could not be read.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The index of the history is freed when it has not been used for between one and two of these.
+const HISTORY_KEPT: Duration = Duration::from_secs(30);
+/// A revision with more bytes of changes is not indexed.
+const INDEXED_BYTES_MAX: usize = 2 * PAGE_BYTES;
 
 /// A stream's number, and a watcher's id in it.
 pub(super) type WatcherId = (u64, i64);
@@ -126,6 +133,7 @@ pub(super) struct Marked {
 /// See the module.
 pub struct Watches {
     pub(super) store: Arc<Store>,
+    pub(super) history: History,
     inner: Mutex<Inner>,
     next_stream: AtomicU64,
     is_watched: Notify,
@@ -140,6 +148,7 @@ impl Watches {
         let memory = store.env.memory.account();
         let inner = Mutex::new(Inner { revision: 0, recent, memory, streams, on_keys, on_ranges, awaiting });
         Arc::new(Watches {
+            history: History::new(store.env.memory.account()),
             store,
             inner,
             next_stream: 0.into(),
@@ -165,15 +174,34 @@ impl Watches {
 
     /// Reads the store's changes while anybody watches. It never ends.
     pub async fn run(&self) {
+        tokio::join!(self.follow(), self.history.run(|revisions| self.past_changes(revisions)));
+    }
+
+    async fn past_changes(&self, revisions: RangeInclusive<i64>) -> Result<Changes> {
+        let (from, upto) = revisions.into_inner();
+        let (range_end, revision_bytes_max) = (Bytes::from_static(&[0]), INDEXED_BYTES_MAX as u64);
+        let request = ChangesRequest { range_end, from, upto, revision_bytes_max, ..Default::default() };
+        Ok(self.store.changes(request, Consistency::Local).await?.1)
+    }
+
+    /// Takes in each new revision.
+    async fn follow(&self) {
+        let mut forget_at_ns = 0;
         // The head of the rows that were read last, and whether they had nothing more.
         let (mut head, mut is_level) = (0, false);
         loop {
             let Some(from) = Some(lock(&self.inner)).filter(|i| i.is_watched()).map(|i| i.revision + 1)
             else {
+                self.history.forget();
                 self.is_watched.notified().await;
                 is_level = false;
                 continue;
             };
+            let now_ns = self.store.env.clock.monotonic_ns();
+            if now_ns >= forget_at_ns {
+                self.history.forget_if_unused();
+                forget_at_ns = now_ns + HISTORY_KEPT.as_nanos() as u64;
+            }
             let consistency = match is_level {
                 _ if self.silence() >= CONFIRM_AFTER => Consistency::Linearizable,
                 true => Consistency::After(head),
@@ -184,7 +212,7 @@ impl Watches {
                 from,
                 prev_kv: true,
                 revision_bytes_max: RECENT_BYTES_MAX as u64,
-                is_recent: is_level,
+                is_small: is_level,
                 ..ChangesRequest::default()
             };
             let Ok((read, mut changes)) = self.store.changes(request, consistency).await else {

@@ -3,7 +3,14 @@
 //!
 //! Invariant ET2: a watcher gets every change of its keys from its start on, once and in order, and each revision
 //! whole. Otherwise it is cancelled, with the reason. Progress is reported only behind all events up to it.
+//!
+//! Invariant ET4: watchers that catch up share one scan of the history, as far as its index fits into memory.
+//! Beyond that, a watcher reads only the revisions around its own changes.
+//!
+//! Invariant ET5: a stream outlasts an outage, unless its client requires a leader. It sends no event while
+//! its node cannot know the client's permissions.
 
+mod history;
 mod hub;
 
 use std::collections::BTreeMap;
@@ -14,6 +21,7 @@ use isochrone_base::{Bytes, KeyRange, bank};
 use isochrone_sequencer::Consistency;
 use tokio::sync::Notify;
 
+use self::history::Run;
 use self::hub::Page;
 pub use self::hub::Watches;
 use crate::error::{Error, Result};
@@ -21,7 +29,7 @@ use crate::grants::Grants;
 use crate::messages::{
     Event, Permission, ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse, key_range,
 };
-use crate::store::{ChangesRequest, PAGE_BYTES, REVISION_BYTES_MAX};
+use crate::store::{Changes, ChangesRequest, PAGE_BYTES, REVISION_BYTES_MAX};
 use crate::validate;
 
 /// The id in a response that is for no single watcher.
@@ -30,6 +38,14 @@ const NO_WATCHER: i64 = -1;
 const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 /// What a watcher takes in memory beside its keys, about.
 const WATCHER_BYTES: usize = 512;
+
+/// Why a watcher cannot go on.
+enum Gap {
+    /// The revisions below this one are compacted.
+    Compacted(i64),
+    /// Its events of this revision do not fit into a response.
+    TooLarge(i64),
+}
 
 struct Watcher {
     request: WatchCreateRequest,
@@ -73,6 +89,47 @@ impl Watcher {
             }
         }
         events
+    }
+
+    /// Adds its next events from the rows, up to a page's worth. Those that it has added count also if it
+    /// fails.
+    async fn catch_up(
+        &mut self,
+        watches: &Watches,
+        upto: i64,
+        events: &mut Vec<Event>,
+    ) -> Result<Option<Gap>> {
+        let (segment, mut bytes) = (watches.history.segment(self.next..=upto).await, 0);
+        for run in segment.runs(&self.keys, self.next..=upto) {
+            self.next = run.from;
+            let changes = self.read_rows(watches, &run).await?;
+            if changes.is_compacted {
+                return Ok(Some(Gap::Compacted(changes.next)));
+            } else if changes.is_too_large {
+                return Ok(Some(Gap::TooLarge(run.from)));
+            }
+            let selected = changes.events.iter().filter_map(|event| self.select(event));
+            events.extend(selected.inspect(|event| bytes += event.bytes()));
+            self.next = changes.next + i64::from(bank::has("watch-skips-a-revision"));
+            if self.next <= run.upto || bytes >= PAGE_BYTES {
+                return Ok(None);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        self.next = self.next.max(segment.next.min(upto + 1));
+        Ok(None)
+    }
+
+    async fn read_rows(&self, watches: &Watches, run: &Run) -> Result<Changes> {
+        let WatchCreateRequest { key, range_end, prev_kv, .. } = self.request.clone();
+        let (Run { from, upto, is_small }, revision_bytes_max) = (*run, REVISION_BYTES_MAX as u64);
+        let request = ChangesRequest { key, range_end, from, upto, prev_kv, revision_bytes_max, is_small };
+        let (_, changes) = watches.store.changes(request.clone(), Consistency::Local).await?;
+        if changes.next != from {
+            return Ok(changes);
+        }
+        // The replica here is behind what the leader has told this node.
+        Ok(watches.store.changes(request, Consistency::Linearizable).await?.1)
     }
 }
 
@@ -120,7 +177,7 @@ impl WatchStream {
         }
     }
 
-    /// Takes a client's request. Returns what is to be sent at once.
+    /// Takes a client's request. Returns what is to be sent at once. After an error, nothing has changed.
     pub async fn request(&mut self, request: WatchRequest, grants: &Grants) -> Result<Vec<WatchResponse>> {
         let summary = self.watches.store.summary(false).await?;
         self.header = summary.header.unwrap_or_default();
@@ -235,23 +292,30 @@ impl WatchStream {
         self.wake.notified().await;
     }
 
-    /// The next responses, about a page's worth. After an error, or if it is dropped half way, the stream is over.
+    /// The next responses, about a page's worth. An error loses nothing, so the call may be repeated. If it
+    /// is dropped half way, the stream is over.
     pub async fn responses(&mut self) -> Result<Vec<WatchResponse>> {
         let mut marked = self.watches.take_marks(self.number, self.awaited);
-        let (mut out, mut behind, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut out, mut behind, mut bytes, mut failure) = (Vec::new(), Vec::new(), 0, None);
         for (id, from) in marked.marks.split_off(&self.first_id).into_iter().chain(marked.marks) {
             let Some(watcher) = self.watchers.get_mut(&id).filter(|watcher| !watcher.has_ended) else {
                 continue;
             };
             watcher.next = watcher.next.max(from);
-            if bytes < PAGE_BYTES && watcher.next <= marked.revision {
+            if bytes < PAGE_BYTES && failure.is_none() && watcher.next <= marked.revision {
                 self.first_id = id.saturating_add(1);
-                let events = match marked.pages.first().is_some_and(|page| page.from <= watcher.next) {
-                    true => watcher.read_recent(&marked.pages),
-                    false => self.read_rows(id, marked.revision, &mut out).await?,
-                };
+                let (mut events, mut outcome) = (Vec::new(), Ok(None));
+                if marked.pages.first().is_some_and(|page| page.from <= watcher.next) {
+                    events = watcher.read_recent(&marked.pages);
+                } else {
+                    outcome = watcher.catch_up(&self.watches, marked.revision, &mut events).await;
+                }
                 bytes += events.iter().map(Event::bytes).sum::<usize>();
                 self.send(id, events, &mut out);
+                match outcome {
+                    Ok(gap) => out.extend(gap.map(|gap| self.cancel_at(id, gap))),
+                    Err(error) => failure = Some(error),
+                }
             }
             let watcher = self.watchers.get(&id).filter(|w| !w.has_ended && w.next <= marked.revision);
             behind.extend(watcher.map(|watcher| (id, watcher.next)));
@@ -261,39 +325,24 @@ impl WatchStream {
         } else {
             self.watches.mark_again(self.number, behind);
         }
-        Ok(out)
+        // What was read before a failure is sent first. The next call meets the failure again, if it lasts.
+        failure.filter(|_| out.is_empty()).map_or(Ok(out), Err)
     }
 
-    /// The next events of a watcher that is behind the recent changes. It may be cancelled instead.
-    async fn read_rows(&mut self, id: i64, upto: i64, out: &mut Vec<WatchResponse>) -> Result<Vec<Event>> {
-        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(Vec::new()) };
-        let WatchCreateRequest { key, range_end, prev_kv, .. } = watcher.request.clone();
-        let (from, revision_bytes_max) = (watcher.next, REVISION_BYTES_MAX as u64);
-        let request =
-            ChangesRequest { key, range_end, from, upto, prev_kv, revision_bytes_max, is_recent: false };
-        let (_, mut changes) = self.watches.store.changes(request.clone(), Consistency::Local).await?;
-        if changes.next == from {
-            // The replica here is behind what the leader has told this node.
-            (_, changes) = self.watches.store.changes(request, Consistency::Linearizable).await?;
-        }
-        let events = changes.events.iter().filter_map(|event| watcher.select(event)).collect();
-        watcher.next = changes.next + i64::from(bank::has("watch-skips-a-revision"));
-        if changes.is_compacted || changes.is_too_large {
-            self.end(id);
-            let mut cancel = WatchResponse { canceled: true, ..self.response(id, 0) };
-            if changes.is_compacted {
-                cancel.compact_revision = changes.next;
-            } else {
+    fn cancel_at(&mut self, id: i64, gap: Gap) -> WatchResponse {
+        self.end(id);
+        metrics::counter!(crate::metrics::WATCHERS_CANCELLED).increment(1);
+        let cancel = WatchResponse { canceled: true, ..self.response(id, 0) };
+        match gap {
+            Gap::Compacted(compact_revision) => WatchResponse { compact_revision, ..cancel },
+            Gap::TooLarge(revision) => {
                 let mib = REVISION_BYTES_MAX >> 20;
-                let why = format_args!(
-                    "the events of revision {from} pass {mib} MiB: read the keys, and watch from there"
+                let why = format!(
+                    "the events of revision {revision} pass {mib} MiB: read the keys, and watch from there"
                 );
-                cancel.cancel_reason = Error::limit(why).to_string();
+                WatchResponse { cancel_reason: Error::limit(why).to_string(), ..cancel }
             }
-            metrics::counter!(crate::metrics::WATCHERS_CANCELLED).increment(1);
-            out.push(cancel);
         }
-        Ok(events)
     }
 
     /// The header has the revision up to which the watcher has had everything, since clients resume from it.

@@ -6,6 +6,7 @@ mod formats;
 mod limits;
 pub mod probes;
 mod recovery;
+mod watches;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -16,7 +17,7 @@ use isochrone_cli::local::{ReservedPort, reserve_ports};
 use serde_json::{Value, json};
 
 use crate::common::Server;
-use crate::common::cluster::PATIENCE;
+use crate::common::cluster::{Cluster, PATIENCE};
 
 /// A node with the port.
 struct Node {
@@ -34,6 +35,18 @@ impl Node {
     fn client(&self) -> Client {
         Client::of(self.port.address())
     }
+}
+
+/// Three nodes with the port, and a client of each.
+async fn three() -> (Cluster, Vec<ReservedPort>, Vec<Client>) {
+    let (ports, mut cluster) = (reserve_ports(3).unwrap(), Cluster::prepare(&[]));
+    for (place, port) in ports.iter().enumerate() {
+        cluster.local.add_arguments_of(place, &["--etcd", &port.address().to_string()]);
+    }
+    let formed = cluster.local.form(PATIENCE).await;
+    cluster.expect(formed);
+    let clients = Vec::from_iter(ports.iter().map(|port| Client::of(port.address())));
+    (cluster, ports, clients)
 }
 
 fn encoded(text: &str) -> String {

@@ -1,10 +1,8 @@
 //! Keys and leases outlast a backup and its restore, and a node that has lost its data.
 
-use isochrone_cli::local::reserve_ports;
 use serde_json::json;
 
-use super::{Client, Node, encoded, number, refused};
-use crate::common::cluster::Cluster;
+use super::{Client, Node, encoded, number, refused, three};
 use crate::common::eventually;
 use crate::common::queries::{answer, check, run, until};
 
@@ -62,13 +60,7 @@ async fn a_backup_of_the_cluster_restores_keys_and_leases() {
 
 #[tokio::test]
 async fn a_replica_that_is_lost_is_filled_again() {
-    let (ports, mut cluster) = (reserve_ports(3).unwrap(), Cluster::prepare(&[]));
-    for (place, port) in ports.iter().enumerate() {
-        cluster.local.add_arguments_of(place, &["--etcd", &port.address().to_string()]);
-    }
-    let formed = cluster.local.form(crate::common::cluster::PATIENCE).await;
-    cluster.expect(formed);
-    let clients = Vec::from_iter(ports.iter().map(|port| Client::of(port.address())));
+    let (mut cluster, _ports, clients) = three().await;
     let members =
         || clients[0].must("cluster/member/list", json!({}))["members"].as_array().map_or(0, Vec::len);
     eventually(members, |count| *count == 3).await;
