@@ -1,7 +1,11 @@
 //! The gateway's side of etcd's API: the tokens of logins, and the way to the keys for views and backups.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::RwLock;
+
 use hmac::{Hmac, KeyInit, Mac};
 use isochrone_base::Bytes;
+use isochrone_base::sync::{read, write};
 use isochrone_catalog::roles::{RoleDescriptor, Roles};
 use isochrone_kv::BoxFuture;
 use isochrone_types::Error;
@@ -9,12 +13,44 @@ use sha2::Sha256;
 
 use crate::secret::{Secrets, derived};
 
-/// How long a token is valid, in microseconds.
+/// A token ends when it has not been used for so many microseconds.
 const TOKEN_LIFE_US: i64 = 3_600_000_000;
+/// A use is noted only if it moves the end by so much. So the token of one short command takes no memory.
+const EXTENSION_MIN_US: i64 = 60_000_000;
+/// Tokens that a node has extended. Beyond that, the one that ends first loses its extension.
+const EXTENDED_MAX: usize = 100_000;
 
-/// Makes and checks the tokens of logins. A token names a role and its own end, and is signed together with the
-/// role's verifier. So every node takes it, until it ends or the password changes.
-pub struct Tokens(Hmac<Sha256>);
+type Tag = [u8; 32];
+
+/// The ends that uses at this node have given to tokens.
+#[derive(Default)]
+struct Extensions {
+    ends: BTreeMap<Tag, i64>,
+    by_end: BTreeSet<(i64, Tag)>,
+}
+
+impl Extensions {
+    fn note_use(&mut self, tag: Tag, now: i64) {
+        if let Some(before) = self.ends.insert(tag, now + TOKEN_LIFE_US) {
+            self.by_end.remove(&(before, tag));
+        }
+        self.by_end.insert((now + TOKEN_LIFE_US, tag));
+        while let Some(&(ends, first)) = self.by_end.first()
+            && (ends <= now || self.by_end.len() > EXTENDED_MAX)
+        {
+            self.by_end.pop_first();
+            self.ends.remove(&first);
+        }
+    }
+}
+
+/// Makes and checks the tokens of logins. A token names a role and its first end, and is signed together with
+/// the role's verifier. So every node takes it, until it ends or the password changes. As in etcd, a use
+/// extends it at the node that sees the use (ADR 124).
+pub struct Tokens {
+    key: Hmac<Sha256>,
+    extensions: RwLock<Extensions>,
+}
 
 impl Tokens {
     /// With the cluster's key, which is made at its first use.
@@ -24,11 +60,12 @@ impl Tokens {
     }
 
     fn with_key(key: &[u8]) -> Tokens {
-        Tokens(Hmac::new_from_slice(key).expect("a key may have any length"))
+        let key = Hmac::new_from_slice(key).expect("a key may have any length");
+        Tokens { key, extensions: RwLock::default() }
     }
 
     fn signature(&self, role: &RoleDescriptor, ends: i64) -> Hmac<Sha256> {
-        let state = self.0.clone().chain_update(role.oid.to_be_bytes()).chain_update(ends.to_be_bytes());
+        let state = self.key.clone().chain_update(role.oid.to_be_bytes()).chain_update(ends.to_be_bytes());
         state.chain_update(role.verifier.as_deref().unwrap_or(""))
     }
 
@@ -39,13 +76,26 @@ impl Tokens {
         format!("{}.{ends}.{}", role.oid, String::from_iter(tag.iter().map(|byte| format!("{byte:02x}"))))
     }
 
-    /// The role of a token that was valid at `now`.
-    pub fn check(&self, token: &str, roles: &Roles, now: i64) -> Option<u32> {
+    /// The role of a valid token, which is extended by this use. A stream that `was_admitted` with the token
+    /// goes on whatever its end is, but not with another password.
+    pub fn admit(&self, token: &str, roles: &Roles, now: i64, was_admitted: bool) -> Option<u32> {
         let mut parts = token.splitn(3, '.');
-        let (role, ends) = (roles.0.get(&parts.next()?.parse().ok()?)?, parts.next()?.parse().ok()?);
+        let (role, mut ends) = (roles.0.get(&parts.next()?.parse().ok()?)?, parts.next()?.parse().ok()?);
         let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let tag: Vec<u8> = parts.next()?.as_bytes().chunks(2).map(byte).collect::<Option<_>>()?;
-        (self.signature(role, ends).verify_slice(&tag).is_ok() && now < ends).then_some(role.oid)
+        let tag = Tag::try_from(tag).ok()?;
+        self.signature(role, ends).verify_slice(&tag).ok()?;
+        let is_due = |ends: i64| ends <= now + TOKEN_LIFE_US - EXTENSION_MIN_US;
+        if is_due(ends) {
+            ends = read(&self.extensions).ends.get(&tag).copied().unwrap_or(ends);
+        }
+        if ends <= now && !was_admitted {
+            return None;
+        }
+        if is_due(ends) {
+            write(&self.extensions).note_use(tag, now);
+        }
+        Some(role.oid)
     }
 }
 
@@ -133,26 +183,52 @@ mod tests {
 
     use super::*;
 
+    const APP: u32 = 20_000;
+
+    fn roles_with(verifier: &str) -> Roles {
+        let role = RoleDescriptor { verifier: Some(verifier.into()), ..RoleDescriptor::new(APP, "app") };
+        let mut roles = Roles::default();
+        roles.0.insert(APP, Arc::new(role));
+        roles
+    }
+
     #[test]
     fn a_token_ends_with_its_time_and_with_the_password() {
-        let tokens = Tokens::with_key(b"key");
-        let role = RoleDescriptor { verifier: Some("one".into()), ..RoleDescriptor::new(20_000, "app") };
-        let roles_with = |role: &RoleDescriptor| {
-            let mut roles = Roles::default();
-            roles.0.insert(role.oid, Arc::new(role.clone()));
-            roles
-        };
-        let (token, roles) = (tokens.issue(&role, 5), roles_with(&role));
-        assert_eq!(tokens.check(&token, &roles, TOKEN_LIFE_US), Some(20_000));
-        assert_eq!(tokens.check(&token, &roles, TOKEN_LIFE_US + 5), None);
-        assert_eq!(
-            tokens.check(&token, &roles_with(&RoleDescriptor { verifier: Some("two".into()), ..role }), 5),
-            None
-        );
+        let (tokens, roles) = (Tokens::with_key(b"key"), roles_with("one"));
+        let token = tokens.issue(&roles.0[&APP], 5);
+        assert_eq!(tokens.admit(&token, &roles, TOKEN_LIFE_US + 5, false), None);
+        assert_eq!(tokens.admit(&token, &roles, TOKEN_LIFE_US, false), Some(APP));
+        assert_eq!(tokens.admit(&token, &roles_with("two"), 5, true), None);
         for other in
             [token.replacen("20000", "10", 1), token[..token.len() - 2].into(), "10.9.".into(), "é".into()]
         {
-            assert_eq!(tokens.check(&other, &roles, 5), None);
+            assert_eq!(tokens.admit(&other, &roles, 5, true), None);
         }
+    }
+
+    #[test]
+    fn a_token_in_use_does_not_end() {
+        let (tokens, roles) = (Tokens::with_key(b"key"), roles_with("one"));
+        let [busy, idle] = [0, 1].map(|now| tokens.issue(&roles.0[&APP], now));
+        assert_eq!(tokens.admit(&idle, &roles, 2, false), Some(APP));
+        assert!(read(&tokens.extensions).ends.is_empty());
+        let mut now = 0;
+        for pause in [1, EXTENSION_MIN_US - 2, TOKEN_LIFE_US - EXTENSION_MIN_US].repeat(24) {
+            now += pause;
+            assert_eq!(tokens.admit(&busy, &roles, now, false), Some(APP));
+        }
+        assert_eq!(tokens.admit(&idle, &roles, now, false), None);
+        assert_eq!(tokens.admit(&busy, &roles, now + TOKEN_LIFE_US, false), None);
+        assert_eq!(tokens.admit(&busy, &roles, now + TOKEN_LIFE_US, true), Some(APP));
+    }
+
+    #[test]
+    fn extensions_are_bounded_and_go_with_their_time() {
+        let tag = |n: usize| std::array::from_fn(|at| n.to_le_bytes().get(at).copied().unwrap_or(0));
+        let mut all = Extensions::default();
+        (0..=EXTENDED_MAX).for_each(|n| all.note_use(tag(n), n as i64));
+        assert_eq!((all.ends.len(), all.ends.contains_key(&tag(0))), (EXTENDED_MAX, false));
+        all.note_use(tag(1), 2 * TOKEN_LIFE_US);
+        assert_eq!((all.ends.len(), all.by_end.len()), (1, 1));
     }
 }

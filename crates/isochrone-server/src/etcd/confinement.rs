@@ -14,6 +14,7 @@ use isochrone_gateway::kafka_resources::Resources;
 use isochrone_kv::TxnOptions;
 
 use super::login::unavailable;
+use super::root;
 
 /// Who makes a call.
 #[derive(Clone, Copy)]
@@ -109,7 +110,7 @@ async fn check_grant(db: &Database, roles: &Roles, user: &RoleDescriptor, role: 
 
 /// Checks a call that would change something, of a caller who has etcd's role `root`.
 pub(super) async fn check(db: &Database, roles: &Roles, caller: Caller, call: &AuthCall) -> Result<()> {
-    let named = |user: &str| roles.named(user).map(|oid| &*roles.0[&oid]).ok_or(Error::USER_NOT_FOUND);
+    let named = |user: &str| root::user(roles, user).ok_or(Error::USER_NOT_FOUND);
     match call {
         AuthCall::UserGrantRole { user, role } => check_grant(db, roles, named(user)?, role).await,
         _ if caller.is_superuser(roles) => Ok(()),
@@ -117,7 +118,12 @@ pub(super) async fn check(db: &Database, roles: &Roles, caller: Caller, call: &A
         AuthCall::Enable(false) if caller.has_logged_in && !db.store().has_version(ETCD_ROLES) => denied(
             "until the upgrade of the cluster is finished, only a superuser can disable authentication",
         ),
-        AuthCall::UserAdd { user, .. } if user == SUPERUSER_NAME => check_user(db, named(user)?).await,
+        // That would be the first password of SQL's `root`.
+        AuthCall::UserAdd { user, password: Some(_) } if user == SUPERUSER_NAME && root::is_shared(roles) => {
+            check_user(db, &roles.0[&SUPERUSER]).await
+        }
+        // SQL's `root` only ceases to be etcd's.
+        AuthCall::UserDelete(user) if named(user)?.oid == SUPERUSER => Ok(()),
         AuthCall::UserChangePassword { .. } if !caller.has_logged_in => {
             denied("changing a password needs a login, so enable authentication first")
         }

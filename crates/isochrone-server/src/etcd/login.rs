@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use axum::http::HeaderValue;
@@ -20,7 +20,7 @@ use isochrone_sql::session::Frontend;
 use tokio::sync::{OnceCell, Semaphore, watch};
 
 use super::confinement::Caller;
-use super::roles;
+use super::{roles, root};
 use crate::http_origin::{self, Host};
 
 /// Calls at a time on a connection that has not logged in.
@@ -104,8 +104,8 @@ pub(super) struct Call {
     token: Option<HeaderValue>,
     /// A web page may have caused the request. Then neither its machine nor its browser's certificate counts.
     is_from_a_page: bool,
-    /// A token has to be valid when its call begins. A stream outlasts its token, but not its password.
-    began: i64,
+    /// Its token was valid once. A stream outlasts its token, but not its password.
+    was_admitted: AtomicBool,
 }
 
 impl Call {
@@ -128,12 +128,25 @@ impl Call {
             .iter()
             .find_map(|name| head.headers.get(*name))
             .filter(|token| !token.is_empty());
-        Call { began: connection.logins.frontend.now(), connection, token: token.cloned(), is_from_a_page }
+        Call { connection, token: token.cloned(), is_from_a_page, was_admitted: AtomicBool::new(false) }
     }
 
     /// Does it count as `root` without a login?
     fn is_open(&self, roles: &Roles) -> bool {
-        self.connection.origin.trusted && !self.is_from_a_page && !roles::is_enabled(roles)
+        self.connection.origin.trusted && !self.is_from_a_page && !root::is_enabled(roles)
+    }
+
+    /// The role of a token, if it is valid. That of SQL's `root` is not while the port has another or none.
+    async fn holder_of(&self, token: &HeaderValue, roles: &Roles) -> Result<Option<u32>> {
+        let (logins, token) = (&self.connection.logins, token.to_str().unwrap_or_default());
+        let (tokens, token) = (logins.tokens().await?, token.strip_prefix("Bearer ").unwrap_or(token));
+        let now = logins.frontend.now();
+        let role = tokens.admit(token, roles, now, self.was_admitted.load(Ordering::Relaxed));
+        self.was_admitted.fetch_or(role.is_some(), Ordering::Relaxed);
+        Ok(role.filter(|role| {
+            roles.0[role].valid_until.is_none_or(|until| until > now)
+                && (*role != SUPERUSER || root::is_shared(roles))
+        }))
     }
 
     async fn identify(&self) -> Result<(Caller, Arc<Roles>)> {
@@ -148,21 +161,17 @@ impl Call {
         }
         let certified = || roles.named(subject?.role.as_deref()?);
         let proved = match &self.token {
-            Some(token) => {
-                let token = token.to_str().unwrap_or_default();
-                let role = logins.tokens().await?.check(
-                    token.strip_prefix("Bearer ").unwrap_or(token),
-                    &roles,
-                    self.began,
-                );
-                let is_valid =
-                    |role: &u32| roles.0[role].valid_until.is_none_or(|until| until > logins.frontend.now());
-                Some(role.filter(is_valid).ok_or(Error::INVALID_TOKEN)?)
-            }
+            Some(token) => match self.holder_of(token, &roles).await? {
+                None if !self.is_open(&roles) => return Err(Error::INVALID_TOKEN),
+                // A script that has disabled authentication goes on with its token, also after it has deleted
+                // the user.
+                holder => holder,
+            },
             None => certified().filter(|_| !self.is_from_a_page),
         };
         let role = proved.or_else(|| self.is_open(&roles).then_some(SUPERUSER)).ok_or(Error::USER_EMPTY)?;
-        if !roles.0[&role].has("login") {
+        let is_root_at_the_port = self.token.is_some() && root::is_separate(&roles, role);
+        if !roles.0[&role].has("login") && !is_root_at_the_port {
             return Err(Error::PERMISSION_DENIED);
         }
         self.connection.log_in(role, &roles);
@@ -175,9 +184,8 @@ impl Call {
         if self.is_open(&roles) {
             return Err(Error::AUTH_NOT_ENABLED);
         }
-        let role = roles.named(&name).map(|oid| &roles.0[&oid]);
-        let role =
-            role.filter(|role| role.has("login") && role.valid_until.is_none_or(|until| until > self.began));
+        let now = logins.frontend.now();
+        let role = root::user(&roles, &name).filter(|role| role.valid_until.is_none_or(|until| until > now));
         let verifier = role.and_then(|role| Verifier::parse(role.verifier.as_deref()?));
         // Unknown names take as long as known ones.
         let verifier = verifier.unwrap_or_else(|| Verifier::mock("", &name));
@@ -187,7 +195,7 @@ impl Call {
         };
         let role = logins.security.throttle.attempt(*address, check).await.ok_or(Error::AUTH_FAILED)?;
         self.connection.log_in(role.oid, &roles);
-        Ok(logins.tokens().await?.issue(role, self.began))
+        Ok(logins.tokens().await?.issue(role, now))
     }
 }
 
@@ -219,7 +227,7 @@ impl Client for Call {
     fn grants(&self) -> BoxFuture<'_, Result<Grants>> {
         Box::pin(async {
             Ok(match self.identify().await? {
-                (Caller { role, .. }, roles) if roles.has_etcd_root(role) => Grants::ROOT,
+                (Caller { role, .. }, roles) if root::has_role_root(&roles, role) => Grants::ROOT,
                 (Caller { role, .. }, roles) => Grants {
                     is_root: false,
                     permissions: roles.key_permissions(role).map(permission).collect(),

@@ -2,6 +2,7 @@
 //!
 //!     login       who a client is, by the cluster's roles
 //!     roles       etcd's calls for users and roles, as SQL
+//!     root        who etcd's user `root` is
 //!     confinement keeps those calls from raising privileges in SQL
 //!     authority   lets old Go clients in
 
@@ -9,6 +10,7 @@ mod authority;
 mod confinement;
 mod login;
 mod roles;
+mod root;
 
 use std::convert::Infallible;
 use std::io;

@@ -2,10 +2,11 @@
 //! are audited as any statement is. [`super::confinement`] decides which of them may run.
 //!
 //! A user is a role with LOGIN, and etcd's role `r` is the role `etcd:r`. Superusers have etcd's role `root`
-//! without being its members.
+//! without being its members, and so has the user `root` ([`super::root`]).
 
 use std::sync::Arc;
 
+use isochrone_base::version::ETCD_ROLES;
 use isochrone_catalog::etcd::{self, AUTH_SETTING, KEY_ACCESS, ROLE_PREFIX, USER_SETTING};
 use isochrone_catalog::roles::{RoleDescriptor, Roles, SUPERUSER, SUPERUSER_NAME};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
@@ -19,20 +20,11 @@ use isochrone_syntax::{IDENTIFIER_BYTES_MAX, quote_ident};
 
 use super::confinement::{self, Caller};
 use super::login::{permission, unavailable};
+use super::root::{self, ROOT_SETTING};
 use crate::own_sql;
 use crate::server::DATABASE;
 
 const ROOT_ROLE: &str = "root";
-
-/// Do trusted clients have to log in?
-pub(super) fn is_enabled(roles: &Roles) -> bool {
-    let root = &roles.0[&SUPERUSER];
-    root.verifier.is_some()
-        && !root
-            .settings
-            .iter()
-            .any(|((of, name), value)| (*of, &name[..], &value[..]) == (0, AUTH_SETTING, "off"))
-}
 
 fn invalid(why: impl std::fmt::Display) -> Error {
     Error::new(Code::INVALID_ARGUMENT, why)
@@ -64,6 +56,34 @@ fn keys_option(access: Option<u8>, Permission { key, range_end, .. }: &Permissio
     let bytea =
         |bytes: &[u8]| format!("\\x{}", String::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))));
     RoleOption::Etcd(access, EtcdKeys::Range(bytea(key), (!range_end.is_empty()).then(|| bytea(range_end))))
+}
+
+fn all_keys() -> RoleOption {
+    RoleOption::Etcd(Some(Permission::READWRITE as u8), EtcdKeys::Prefix(String::new()))
+}
+
+fn create_role_root() -> Access {
+    Access::CreateRole(etcd::ROOT_ROLE.into(), vec![all_keys()])
+}
+
+/// The statements that add a user as the role `name`.
+fn create_user(frontend: &Frontend, name: &str, password: Option<String>) -> Result<Vec<Access>> {
+    // Trusted clients can log in as a role without a password, so it gets one that nobody knows.
+    let password = password.map_or_else(isochrone_net::certs::secret, Ok);
+    let password = password.map_err(|error| Error::new(Code::UNAVAILABLE, error))?;
+    let options =
+        vec![attribute("login", name != root::SEPARATE_ROLE), password_option(frontend, &password)?];
+    Ok(vec![Access::CreateRole(new_name(name)?, options), set(name, USER_SETTING, Some("on"))])
+}
+
+/// Nodes of version 3 would go on taking SQL's `root` for etcd's.
+fn require_separate_root(frontend: &Frontend, what: &str) -> Result<()> {
+    let refusal = || Error::new(Code::FAILED_PRECONDITION, isochrone_base::version::refusal_with_hint(what));
+    frontend.store().has_version(ETCD_ROLES).then_some(()).ok_or_else(refusal)
+}
+
+fn switch_off() -> Access {
+    set(SUPERUSER_NAME, AUTH_SETTING, Some("off"))
 }
 
 fn attribute(name: &str, is_on: bool) -> RoleOption {
@@ -106,13 +126,12 @@ struct Directory<'a>(&'a Roles);
 
 impl Directory<'_> {
     fn user(&self, name: &str) -> Result<&RoleDescriptor> {
-        let user = self.0.named(name).map(|oid| &*self.0.0[&oid]);
-        user.filter(|user| user.has("login")).ok_or(Error::USER_NOT_FOUND)
+        root::user(self.0, name).ok_or(Error::USER_NOT_FOUND)
     }
 
     /// Any role but `root`, which cannot be changed.
     fn role(&self, name: &str) -> Result<&RoleDescriptor> {
-        let oid = self.0.named(&format!("{ROLE_PREFIX}{name}")).filter(|_| name != ROOT_ROLE);
+        let oid = self.0.named(&format!("{ROLE_PREFIX}{name}")).filter(|_| !["", ROOT_ROLE].contains(&name));
         oid.map(|oid| &*self.0.0[&oid]).ok_or(Error::ROLE_NOT_FOUND)
     }
 
@@ -121,14 +140,20 @@ impl Directory<'_> {
         let names = self
             .0
             .iter()
-            .filter(|role| test(role.oid) && role.name != etcd::ROOT_ROLE)
+            .filter(|role| {
+                test(role.oid) && ![etcd::ROOT_ROLE, root::SEPARATE_ROLE].contains(&&role.name[..])
+            })
             .filter_map(|role| role.name.strip_prefix(ROLE_PREFIX));
         names.chain(has_root.then_some(ROOT_ROLE)).map(String::from).collect()
     }
 
     fn roles_of(&self, user: &RoleDescriptor) -> Vec<String> {
-        let has_root = user.has("superuser") || self.is_member_of_root(user);
+        let has_root = user.has("superuser") || self.is_user_root(user) || self.is_member_of_root(user);
         self.role_names(has_root, |oid| user.member_of.contains_key(&oid))
+    }
+
+    fn is_user_root(&self, user: &RoleDescriptor) -> bool {
+        user.oid == SUPERUSER || root::is_separate(self.0, user.oid)
     }
 
     fn is_member_of_root(&self, user: &RoleDescriptor) -> bool {
@@ -136,16 +161,16 @@ impl Directory<'_> {
     }
 
     fn grant_root(&self, user: &RoleDescriptor) -> Result<Vec<Access>> {
-        let all_keys = RoleOption::Etcd(Some(Permission::READWRITE as u8), EtcdKeys::Prefix(String::new()));
         let (role, grant) = (quote_ident(etcd::ROOT_ROLE), membership(user, etcd::ROOT_ROLE, true));
         match self.0.named(etcd::ROOT_ROLE) {
-            _ if user.oid == SUPERUSER || self.is_member_of_root(user) => Ok(Vec::new()),
-            None => Ok(vec![Access::CreateRole(etcd::ROOT_ROLE.into(), vec![all_keys]), grant]),
+            _ if self.is_user_root(user) || self.is_member_of_root(user) => Ok(Vec::new()),
+            None => Ok(vec![create_role_root(), grant]),
             Some(oid) if self.0.0[&oid].is_etcd_root() => Ok(vec![grant]),
             Some(_) => Err(Error::new(
                 Code::FAILED_PRECONDITION,
                 format_args!(
-                    "check the members of the SQL role {role}, and run ALTER ROLE {role} {all_keys}"
+                    "check the members of the SQL role {role}, and run ALTER ROLE {role} {}",
+                    all_keys()
                 ),
             )),
         }
@@ -158,15 +183,51 @@ impl Directory<'_> {
         revoke.into_iter().chain(demote).collect()
     }
 
+    fn add_user_root(&self, frontend: &Frontend, password: Option<String>) -> Result<Vec<Access>> {
+        let mut statements = match password {
+            _ if root::exists(self.0) => return Err(Error::USER_EXISTS),
+            Some(password) if root::is_shared(self.0) => {
+                vec![alter(SUPERUSER_NAME, password_option(frontend, &password)?)]
+            }
+            password => {
+                require_separate_root(frontend, "a user root apart from that of SQL")?;
+                let mut statements = create_user(frontend, root::SEPARATE_ROLE, password)?;
+                statements.push(set(SUPERUSER_NAME, ROOT_SETTING, Some(root::SEPARATE)));
+                statements
+            }
+        };
+        // As in etcd, nobody has to log in before the call that enables it.
+        statements.extend((!root::is_enabled(self.0)).then(switch_off));
+        Ok(statements)
+    }
+
+    fn delete_user_root(&self, frontend: &Frontend) -> Result<Vec<Access>> {
+        if !root::exists(self.0) {
+            return Err(Error::USER_NOT_FOUND);
+        }
+        require_separate_root(frontend, "deleting the user root")?;
+        let separate = Some(self.user(SUPERUSER_NAME)?).filter(|user| user.oid != SUPERUSER);
+        let mark = set(SUPERUSER_NAME, ROOT_SETTING, Some(root::DELETED));
+        Ok(separate.map(drop_role).into_iter().chain([mark]).collect())
+    }
+
     /// `None`: the call changes something.
     fn read(&self, call: &AuthCall) -> Result<Option<AuthAnswer>> {
         let mut answer = AuthAnswer::default();
         match call {
+            AuthCall::UserGet(user) if user == SUPERUSER_NAME && !root::exists(self.0) => {
+                return Err(Error::USER_NOT_FOUND);
+            }
             AuthCall::UserGet(user) => answer.names = self.roles_of(self.user(user)?),
             AuthCall::UserList => {
-                answer.names.extend(self.0.iter().filter(|r| r.has("login")).map(|r| r.name.clone()))
+                let others = self.0.iter().filter(|user| user.has("login") && !self.is_user_root(user));
+                answer.names.extend(others.map(|user| user.name.clone()));
+                answer.names.extend(root::exists(self.0).then(|| SUPERUSER_NAME.into()));
             }
-            AuthCall::RoleList => answer.names = self.role_names(true, |_| true),
+            AuthCall::RoleList => {
+                let has_root = root::exists(self.0) || self.0.named(etcd::ROOT_ROLE).is_some();
+                answer.names = self.role_names(has_root, |_| true);
+            }
             AuthCall::RoleGet(role) if role == ROOT_ROLE => {
                 answer.permissions = vec![Permission {
                     perm_type: Permission::READWRITE,
@@ -187,18 +248,16 @@ impl Directory<'_> {
 
     /// The statements of a call that changes something. There are none if all is as it asks.
     fn statements(&self, frontend: &Frontend, call: AuthCall) -> Result<Vec<Access>> {
-        let root_has_password = self.0.0[&SUPERUSER].verifier.is_some();
-        let switch_off = set(SUPERUSER_NAME, AUTH_SETTING, Some("off"));
+        let is_enabled = root::is_enabled(self.0);
+        let role_root = self.0.named(etcd::ROOT_ROLE).map(|oid| &*self.0.0[&oid]);
         Ok(match call {
-            AuthCall::Enable(true) if !root_has_password => return Err(Error::NO_ROOT_USER),
+            AuthCall::Enable(true) if is_enabled => Vec::new(),
+            AuthCall::Enable(true) if !root::exists(self.0) => return Err(Error::NO_ROOT_USER),
             AuthCall::Enable(true) => vec![set(SUPERUSER_NAME, AUTH_SETTING, None)],
-            AuthCall::Enable(false) if root_has_password => vec![switch_off],
+            AuthCall::Enable(false) if is_enabled => vec![switch_off()],
             AuthCall::UserAdd { user, .. } if user.is_empty() => return Err(Error::USER_EMPTY),
-            // As in etcd, nobody has to log in before the call that enables it.
-            AuthCall::UserAdd { user, password: Some(password) }
-                if user == SUPERUSER_NAME && !root_has_password =>
-            {
-                vec![alter(SUPERUSER_NAME, password_option(frontend, &password)?), switch_off]
+            AuthCall::UserAdd { user, password } if user == SUPERUSER_NAME => {
+                self.add_user_root(frontend, password)?
             }
             AuthCall::UserAdd { user, .. } if self.0.named(&user).is_some() => {
                 return Err(Error::USER_EXISTS);
@@ -206,17 +265,11 @@ impl Directory<'_> {
             AuthCall::UserAdd { user, .. } if user.starts_with(ROLE_PREFIX) => {
                 return Err(invalid(format_args!("the name of a user does not begin with {ROLE_PREFIX}")));
             }
-            AuthCall::UserAdd { user, password } => {
-                // Trusted clients can log in as a role without a password, so it gets one that nobody knows.
-                let password = password.map_or_else(isochrone_net::certs::secret, Ok);
-                let password = password.map_err(|error| Error::new(Code::UNAVAILABLE, error))?;
-                let (name, password) = (new_name(&user)?, password_option(frontend, &password)?);
-                let create = Access::CreateRole(name, vec![attribute("login", true), password]);
-                vec![create, set(&user, USER_SETTING, Some("on"))]
-            }
-            AuthCall::UserDelete(user) if user == SUPERUSER_NAME => {
-                return Err(Error::INVALID_AUTH_MANAGEMENT);
-            }
+            AuthCall::UserAdd { user, password } => create_user(frontend, &user, password)?,
+            AuthCall::UserDelete(user) if user == SUPERUSER_NAME => match is_enabled {
+                true => return Err(Error::INVALID_AUTH_MANAGEMENT),
+                false => self.delete_user_root(frontend)?,
+            },
             AuthCall::UserDelete(user) => vec![drop_role(self.user(&user)?)],
             AuthCall::UserChangePassword { user, password } => {
                 vec![alter(&self.user(&user)?.name, password_option(frontend, &password)?)]
@@ -234,7 +287,9 @@ impl Directory<'_> {
                 _ if !self.roles_of(self.user(&user)?).contains(&role) => {
                     return Err(Error::ROLE_NOT_GRANTED);
                 }
-                true if user == SUPERUSER_NAME => return Err(Error::INVALID_AUTH_MANAGEMENT),
+                true if user == SUPERUSER_NAME && is_enabled => return Err(Error::INVALID_AUTH_MANAGEMENT),
+                // Scripts do it before they delete the user, who has the role as long as it exists.
+                true if user == SUPERUSER_NAME => Vec::new(),
                 true => self.revoke_root(self.user(&user)?),
                 false => vec![membership(self.user(&user)?, &self.role(&role)?.name, false)],
             },
@@ -243,7 +298,13 @@ impl Directory<'_> {
             AuthCall::RoleAdd(role) if role != ROOT_ROLE => {
                 vec![Access::CreateRole(new_name(&format!("{ROLE_PREFIX}{role}"))?, Vec::new())]
             }
-            AuthCall::RoleDelete(role) if role == ROOT_ROLE => return Err(Error::INVALID_AUTH_MANAGEMENT),
+            AuthCall::RoleAdd(_) if role_root.is_none() && frontend.store().has_version(ETCD_ROLES) => {
+                vec![create_role_root()]
+            }
+            AuthCall::RoleDelete(role) if role == ROOT_ROLE => match is_enabled {
+                true => return Err(Error::INVALID_AUTH_MANAGEMENT),
+                false => Vec::from_iter(role_root.map(drop_role)),
+            },
             AuthCall::RoleDelete(role) => vec![drop_role(self.role(&role)?)],
             AuthCall::RoleGrantPermission(role, granted) if role != ROOT_ROLE => {
                 let is_valid =
@@ -280,7 +341,7 @@ pub(super) async fn administer(
         AuthCall::RoleGet(role) => directory.roles_of(own).contains(role),
         _ => false,
     };
-    if !is_own && !roles.has_etcd_root(caller.role) {
+    if !is_own && !root::has_role_root(roles, caller.role) {
         return Err(Error::PERMISSION_DENIED);
     }
     if let Some(answer) = directory.read(&call)? {

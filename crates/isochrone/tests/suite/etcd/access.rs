@@ -67,7 +67,7 @@ async fn users_and_roles_are_those_of_sql() {
 
     check(
         &sql,
-        r"SELECT role, access, key, range_end FROM isochrone.etcd_permissions => etcd:ann|readwrite|\x6170702f|\x61707030
+        r"SELECT role, access, key, range_end FROM isochrone.etcd_permissions ORDER BY role => etcd:ann|readwrite|\x6170702f|\x61707030;etcd:root|readwrite|\x00|\x00
         ALTER ROLE ann ETCD READ KEY 'secret'
         ALTER ROLE ann ETCD READ KEY 'b' TO 'a' => 22023
         CREATE ROLE clerk CREATEROLE
@@ -140,7 +140,8 @@ async fn the_port_gives_nothing_in_sql() {
     // The name alone does not make etcd's role root.
     let grant_root =
         |by: &Client, user: &str| by.call("auth/user/grant", json!({"user": user, "role": "root"}));
-    check(&sql, r#"CREATE ROLE "etcd:root" ROLE ann; CREATE USER old SUPERUSER"#).await;
+    check(&sql, r#"DROP ROLE "etcd:root"; CREATE ROLE "etcd:root" ROLE ann; CREATE USER old SUPERUSER"#)
+        .await;
     refused(ann.get("secret"), DENIED);
     refused(grant_root(&root, "ann"), "check the members");
     check(&sql, r#"DROP ROLE "etcd:root""#).await;
@@ -167,6 +168,87 @@ async fn the_port_gives_nothing_in_sql() {
     refused(ann.call("auth/user/add", json!({"name": "root", "password": "mine"})), "managed in SQL");
     ann.must("auth/user/revoke", json!({"name": "ann", "role": "root"}));
     refused(ann.get("secret"), DENIED);
+}
+
+#[tokio::test]
+async fn root_is_deleted_and_added_again_and_that_of_sql_stays() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let (anonymous, sql) = (node.client(), node.server.connect().await);
+    let connects = async |user: &str, password: &str| {
+        common::connect(node.server.config().user(user).password(password)).await.is_ok()
+    };
+    let is_empty = || {
+        anonymous.must("auth/user/list", json!({}))["users"].is_null()
+            && anonymous.must("auth/role/list", json!({}))["roles"].is_null()
+    };
+    let (user, role) = (json!({"name": "root"}), json!({"role": "root"}));
+    assert!(is_empty());
+    let (mut root, _) = enable(&anonymous);
+    for (old, new) in [("ink", "second"), ("second", "third")] {
+        refused(root.call("auth/user/delete", user.clone()), "invalid auth management");
+        refused(root.call("auth/role/delete", role.clone()), "invalid auth management");
+        // As a script does it, with one client.
+        root.must("auth/disable", json!({}));
+        root.must("auth/user/revoke", json!({"name": "root", "role": "root"}));
+        root.must("auth/user/delete", user.clone());
+        root.must("auth/role/delete", role.clone());
+        if old == "ink" {
+            root.must("auth/user/delete", json!({"name": "ann"}));
+            root.must("auth/role/delete", json!({"role": "ann"}));
+        }
+        assert!(is_empty());
+        refused(anonymous.call("auth/user/get", user.clone()), "user name not found");
+        refused(anonymous.call("auth/user/delete", user.clone()), "user name not found");
+        refused(anonymous.call("auth/enable", json!({})), "root user does not exist");
+
+        anonymous.must("auth/user/add", json!({"name": "root", "password": new}));
+        refused(anonymous.call("auth/user/add", json!({"name": "root", "password": new})), "already exists");
+        anonymous.must("auth/role/add", user.clone());
+        anonymous.must("auth/user/grant", json!({"user": "root", "role": "root"}));
+        anonymous.must("auth/enable", json!({}));
+        refused(anonymous.get("k"), NOBODY);
+        refused(root.get("k"), "invalid auth token");
+        refused(log_in(&anonymous, "root", old).map(drop), "authentication failed");
+        refused(log_in(&anonymous, "etcd:", new).map(drop), "authentication failed");
+        root = log_in(&anonymous, "root", new).unwrap();
+        root.put("k", new).unwrap();
+        assert_eq!(root.must("auth/user/list", json!({}))["users"], json!(["root"]));
+        assert_eq!(root.must("auth/role/list", json!({}))["roles"], json!(["root"]));
+        assert!(
+            connects("root", "ink").await && !connects("root", new).await && !connects("etcd:", new).await
+        );
+    }
+
+    // The new root is no superuser, and its password is its own.
+    check(&sql, "CREATE USER of_sql").await;
+    refused(root.call("auth/user/changepw", json!({"name": "of_sql", "password": "mine"})), "managed in SQL");
+    root.must("auth/user/changepw", json!({"name": "root", "password": "fourth"}));
+    log_in(&anonymous, "root", "fourth").unwrap();
+    assert!(connects("root", "ink").await);
+    check(&sql, r#"ALTER ROLE root RESET etcd.root; DROP ROLE "etcd:""#).await;
+    assert_eq!(log_in(&anonymous, "root", "ink").unwrap().get("k").unwrap(), "third");
+}
+
+#[tokio::test]
+async fn a_root_without_a_password_leaves_sql_open_and_closes_the_port() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let anonymous = node.client();
+    let add = || anonymous.call("auth/user/add", json!({"name": "root", "options": {"no_password": true}}));
+    // A role that merely has the name is not taken for the user.
+    check(&node.server.connect().await, r#"CREATE ROLE "etcd:" PASSWORD 'mine'"#).await;
+    refused(add(), "already exists");
+    refused(anonymous.call("auth/enable", json!({})), "root user does not exist");
+    check(&node.server.connect().await, r#"DROP ROLE "etcd:""#).await;
+
+    add().unwrap();
+    anonymous.put("k", "v").unwrap();
+    anonymous.must("auth/enable", json!({}));
+    refused(anonymous.get("k"), NOBODY);
+    refused(log_in(&anonymous, "root", "").map(drop), "authentication failed");
+    check(&node.server.connect().await, "SELECT rolpassword IS NULL FROM pg_authid WHERE oid = 10 => t")
+        .await;
 }
 
 #[tokio::test]
