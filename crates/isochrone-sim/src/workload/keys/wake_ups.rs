@@ -76,6 +76,8 @@ fn follow_the_lead() -> Result<(), String> {
     let (other, host) = (account_key(2), NODES[0]);
     stage.place(&[(other.clone(), host), (SEQUENCE.to_vec(), NODES[1])])?;
     follows(&mut stage, "a transfer")?;
+    // The entry with which that sequencer has started raises the signal too.
+    stage.wait(Duration::from_secs(1))?;
     stage
         .play(host, "a merge begins", |node| async move {
             let survey = node.cluster.survey().await?;
