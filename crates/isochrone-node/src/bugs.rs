@@ -9,6 +9,7 @@ isochrone_base::bugs! {
     "cut-log-not-doubted" [SIM2 SIM7 SIM12 SIM13]
         "a replica whose log was cut votes as if nothing were missing";
     "refused-snapshot-installed" [SN5] "an interrupted install goes on with any staged file of its shard";
+    "replaying-replica-answers" [IC5] "snapshots are sent in vain while a returning replica applies its log";
     "slow-follower-pins-the-log" [LT2] "an overfull log is kept for a slow follower that stays behind";
     "lagging-follower-fills-the-disk" [LT2] "all logs grow for as long as one follower stays behind";
     "cut-link-not-relayed" [SIM90 SIM92] "messages do not go round a cut link";

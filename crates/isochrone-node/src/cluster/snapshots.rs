@@ -17,11 +17,11 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use isochrone_base::memory_usage::MemoryUsage;
-use isochrone_base::{Bytes, NodeId, ShardId};
+use isochrone_base::{Bytes, NodeId, ShardId, bank};
 use isochrone_consensus::{Handle, OutgoingSnapshot, RaftMessage, SnapshotMeta, shell, wire};
 use isochrone_env::Env;
 use isochrone_net::{CallError, Lane, Network};
-use isochrone_shard::replica::snapshot::Staged;
+use isochrone_shard::replica::snapshot::{Staged, shard_of_first_question};
 use tokio::sync::Semaphore;
 
 use super::Cluster;
@@ -133,8 +133,16 @@ fn pause_after(cluster: &Cluster, bytes: usize) -> Duration {
     Duration::from_secs_f64(seconds).min(IDLE_MAX / 2)
 }
 
-/// A sender asks which rows are here.
+/// A sender asks which rows are here. It is refused while the replica has entries to apply, as after a start:
+/// they would change the rows, and the snapshot would be sent in vain (IC2).
 pub(crate) async fn answer(cluster: &Cluster, question: Bytes) -> Result<Bytes, String> {
+    if let Some(shard) = shard_of_first_question(&question) {
+        let groups = cluster.groups.status_of(vec![shard]).await.map_err(|_| "the store loop has ended")?;
+        let is_applying = groups.get(&shard).is_some_and(|g| !g.members.is_empty() && g.applied < g.commit);
+        if is_applying && !bank::has("replaying-replica-answers") {
+            return Err("the replica has yet to apply its own log".into());
+        }
+    }
     let (shards, is_sound) = (cluster.local.shards().clone(), cluster.damage().is_none());
     crate::blocking(move || shards.answer_sender(question, is_sound)).await?.map_err(|e| e.to_string())
 }

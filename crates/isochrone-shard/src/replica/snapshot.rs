@@ -53,6 +53,7 @@ use isochrone_storage::mvcc::{self, Space};
 use isochrone_storage::{ScanIter, Snapshot};
 
 use self::inventory::Encoded;
+pub use self::inventory::shard_of_first_question;
 use self::selection::{Omitted, Selection};
 use crate::lifecycle::merge::{MergeId, MergeStep};
 use crate::replica::record::{APPLIED, Replicated, SHARD};

@@ -36,6 +36,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("table-name-not-synced", engine::power_cuts),
     ("opening-trusts-the-page-cache", engine::power_cuts),
     ("rewrites-are-not-noted", catch_up::returning_replica),
+    ("replaying-replica-answers", catch_up::returning_replica),
     ("partial-snapshot-gives-a-replica", catch_up::interrupted_copy),
     ("base-names-all-keys", catch_up::interrupted_copy),
     ("cut-log-not-doubted", lost_writes::lost_entry),

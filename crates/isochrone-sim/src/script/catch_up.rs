@@ -10,6 +10,7 @@ use isochrone_node::cluster::message::Kind;
 
 use super::calls::Action;
 use super::{LEVEL_MAX, Stage, account_key};
+use crate::loops::Hold;
 
 const LEADER: NodeId = NodeId(1);
 const OTHER: NodeId = NodeId(2);
@@ -81,17 +82,23 @@ fn ends_within(stage: &mut Stage, rows: Range<usize>) -> Result<(), String> {
     }
 }
 
-/// It has missed appends, a compaction and retention.
+/// It has missed appends, a compaction and retention. It first applies the end of its own log, which takes a while.
 pub fn returning_replica(seed: u64) -> Result<(), String> {
     let mut stage = open(seed)?;
     write(&mut stage, LEADER, 0..200, 1, 0)?;
     stage.same_replicas()?;
     stage.node(RETURNING).ok_or("a node is down")?.flush_and_truncate().map_err(|e| e.to_string())?;
+    let jobs = Hold::Jobs(stage.shard_of(&sequence())?);
+    stage.world.holds.hold(RETURNING, jobs);
+    write(&mut stage, LEADER, 200..210, 1, 0)?;
+    stage.wait(Duration::from_millis(200))?;
     stage.kill(RETURNING);
     write(&mut stage, LEADER, 100..102, 2, 0)?;
-    write(&mut stage, LEADER, 200..220, 1, 50)?;
+    write(&mut stage, LEADER, 210..230, 1, 50)?;
     truncate(&mut stage)?;
     stage.restart(RETURNING);
+    stage.wait(Duration::from_secs(5))?;
+    stage.world.holds.release(RETURNING, jobs);
     ends_within(&mut stage, 22..35)
 }
 

@@ -178,6 +178,14 @@ impl Encoded for Question {
     }
 }
 
+/// The shard of a sender's first question. `None` for its later ones.
+pub fn shard_of_first_question(question: &Bytes) -> Option<ShardId> {
+    match Question::decode(question.clone()) {
+        Ok(Question::Inventory(shard)) => Some(shard),
+        _ => None,
+    }
+}
+
 /// The answer to [`Question::Compare`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Comparison {
