@@ -82,7 +82,7 @@ fn ends_within(stage: &mut Stage, rows: Range<usize>) -> Result<(), String> {
     }
 }
 
-/// It has missed appends, a compaction and retention. It first applies the end of its own log, which takes a while.
+/// It has missed appends, a compaction and retention. It is also slow to apply the end of its own log.
 pub fn returning_replica(seed: u64) -> Result<(), String> {
     let mut stage = open(seed)?;
     write(&mut stage, LEADER, 0..200, 1, 0)?;

@@ -3,7 +3,7 @@
 //!     the shard's keys ─┬─ not written since the receiver's base ─────────────────▶ kept
 //!                       └─ others, a span at a time ─┬─ same digest ──────────────▶ kept
 //!                                                    ├─ different, or not there ──▶ sent
-//!                                                    └─ beyond the allowance ─────▶ left for the next snapshot
+//!                                                    └─ beyond the allowance ─────▶ left
 //!
 //! A snapshot that leaves keys is *partial*. Raft takes it as any other, but its installation ends without a
 //! replica, so the leader sends the next one, at a later index. Each holds the log, the engine's files and a
@@ -11,9 +11,9 @@
 //!
 //! Invariants
 //!   IC3  A row is kept only if it equals the sender's, by the log (IC1) or by a digest.
-//!   IC4  A partial snapshot gives no replica. It leaves a base, which names only keys that are as at its index.
-//!   IC5  A copy ends beside any writers. What was written since a partial snapshot has an allowance of its own in
-//!        the next one, and is not paced. That allowance doubles for as long as it is too small.
+//!   IC4  A partial snapshot gives no replica. The base that it leaves names only keys that are up to date.
+//!   IC5  A copy ends beside any writers. What was written since a partial snapshot has an allowance of its
+//!        own in the next one, and is not paced. That allowance doubles for as long as it is too small.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! Which unversioned rows a replica's entries have written, since it was opened. A follower that has applied
 //! the log up to some entry holds all other rows already, so nobody has to read them.
 //!
-//! The rows of a sequence form groups by the first byte of their keys. A group has three trails: of writes above
-//! all earlier ones, of other writes, and of deleted ranges. A trail is a short list of steps, each with the
-//! lowest and the highest key of some writes. Old steps are joined, so they grow with their age.
+//! The rows of a sequence form groups by the first byte of their keys. A group has three trails: of writes
+//! above all earlier ones, of other writes, and of deleted ranges. A trail is a short list of steps, each with
+//! the lowest and the highest key of some writes. Old steps are joined, so they grow with their age.
 //!
 //! Invariant IC1: if [`WrittenKeys::after`] answers for an entry, the answer has every key of the shard whose
 //! unversioned row a later entry has changed. It may have more.
