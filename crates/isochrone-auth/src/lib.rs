@@ -18,6 +18,8 @@ pub struct LoginRole {
     pub has_password: bool,
     /// `None`: no password is right. It has none, it has expired, or it is an MD5 hash.
     pub verifier: Option<Verifier>,
+    /// The same for SCRAM-SHA-512. It also lacks one if its password was given as a hash.
+    pub verifier_sha512: Option<Verifier>,
     /// LOGIN.
     pub can_login: bool,
     /// SUPERUSER.

@@ -1,9 +1,9 @@
-//! What is stored of a password: a SCRAM-SHA-256 verifier (RFC 5802), in PostgreSQL's text form.
+//! What is stored of a password: SCRAM verifiers (RFC 5802), in PostgreSQL's text form.
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 use hmac::{Hmac, KeyInit, Mac};
 use isochrone_types::{Error, SqlState};
-use sha2::{Digest, Sha256};
+use sha2::{Digest, Sha256, Sha512};
 use stringprep::tables;
 use unicode_normalization::UnicodeNormalization;
 
@@ -13,34 +13,96 @@ const ITERATIONS_MAX: u32 = 100_000;
 /// Of a password or a verifier; a longer one is 54000.
 const BYTES_MAX: usize = 1_024;
 
-fn hmac(key: &[u8], message: &[u8]) -> [u8; 32] {
-    Hmac::<Sha256>::new_from_slice(key)
-        .expect("a key may have any length")
-        .chain_update(message)
-        .finalize()
-        .into_bytes()
-        .into()
+/// The hash function of a SCRAM mechanism.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hash {
+    /// That of PostgreSQL.
+    Sha256,
+    /// Only Kafka's clients use it.
+    Sha512,
+}
+
+/// Evaluates an expression in which `$h` is the type of a hash function.
+macro_rules! with_hash {
+    ($hash:expr, $h:ident => $value:expr) => {
+        match $hash {
+            Hash::Sha256 => {
+                type $h = Sha256;
+                $value
+            }
+            Hash::Sha512 => {
+                type $h = Sha512;
+                $value
+            }
+        }
+    };
+}
+
+impl Hash {
+    /// The name of its mechanism.
+    pub const fn mechanism(self) -> &'static str {
+        match self {
+            Hash::Sha256 => "SCRAM-SHA-256",
+            Hash::Sha512 => "SCRAM-SHA-512",
+        }
+    }
+
+    fn bytes(self) -> usize {
+        with_hash!(self, H => <H as Digest>::output_size())
+    }
+
+    fn digest(self, bytes: &[u8]) -> Vec<u8> {
+        with_hash!(self, H => H::digest(bytes).to_vec())
+    }
+
+    fn hmac(self, key: &[u8], message: &[u8]) -> Vec<u8> {
+        with_hash!(self, H => {
+            let mac = Hmac::<H>::new_from_slice(key).expect("a key may have any length");
+            mac.chain_update(message).finalize().into_bytes().to_vec()
+        })
+    }
+
+    fn salted(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
+        let mut key = vec![0; self.bytes()];
+        with_hash!(self, H => pbkdf2::pbkdf2_hmac::<H>(password.as_bytes(), salt, iterations, &mut key));
+        key
+    }
+
+    /// The stored form of the verifier of a password, which is hashed as it is.
+    pub fn verifier(self, password: &str, salt: &[u8]) -> String {
+        let salted = self.salted(password, salt, ITERATIONS);
+        let keys = [self.digest(&self.hmac(&salted, b"Client Key")), self.hmac(&salted, b"Server Key")];
+        let [stored, server] = keys.map(|key| BASE64.encode(key));
+        format!("{}${ITERATIONS}:{}${stored}:{server}", self.mechanism(), BASE64.encode(salt))
+    }
 }
 
 /// A stored verifier, taken apart.
 pub struct Verifier {
+    hash: Hash,
     /// Rounds of the key derivation.
     pub iterations: u32,
     /// Its salt.
     pub salt: Vec<u8>,
-    stored_key: [u8; 32],
-    server_key: [u8; 32],
+    stored_key: Vec<u8>,
+    server_key: Vec<u8>,
 }
 
 impl Verifier {
-    /// Reads the stored form.
+    /// Reads the stored form of one for SCRAM-SHA-256.
     pub fn parse(text: &str) -> Option<Verifier> {
-        let ["SCRAM-SHA-256", rounds, salt, stored, server] = text.split(['$', ':']).collect::<Vec<_>>()[..]
-        else {
+        Verifier::parse_with(Hash::Sha256, text)
+    }
+
+    /// The same for any mechanism.
+    pub fn parse_with(hash: Hash, text: &str) -> Option<Verifier> {
+        let [name, rounds, salt, stored, server] = text.split(['$', ':']).collect::<Vec<_>>()[..] else {
             return None;
         };
-        let key = |key| BASE64.decode(key).ok()?.try_into().ok();
+        let key =
+            |key| BASE64.decode(key).ok().filter(|key| name == hash.mechanism() && key.len() == hash.bytes());
         Some(Verifier {
+            hash,
             iterations: rounds.parse().ok()?,
             salt: BASE64.decode(salt).ok()?,
             stored_key: key(stored)?,
@@ -50,21 +112,28 @@ impl Verifier {
 
     /// One that no password fits, and that a client cannot tell from a real one without `secret`.
     pub fn mock(secret: &str, user: &str) -> Verifier {
-        let salt = hmac(secret.as_bytes(), user.as_bytes())[..16].to_vec();
-        Verifier { iterations: ITERATIONS, salt, stored_key: [0; 32], server_key: [0; 32] }
+        Verifier::mock_with(Hash::Sha256, secret, user)
+    }
+
+    /// The same for any mechanism.
+    pub fn mock_with(hash: Hash, secret: &str, user: &str) -> Verifier {
+        let (salt, key) =
+            (hash.hmac(secret.as_bytes(), user.as_bytes())[..16].to_vec(), vec![0; hash.bytes()]);
+        Verifier { hash, iterations: ITERATIONS, salt, stored_key: key.clone(), server_key: key }
     }
 
     /// Compares in constant time.
-    fn is_client_key(&self, key: [u8; 32]) -> bool {
-        hmac::digest::CtOutput::<Sha256>::new(Sha256::digest(key))
-            == hmac::digest::CtOutput::new(self.stored_key.into())
+    fn is_client_key(&self, key: &[u8]) -> bool {
+        let fixed = |key: &[u8]| hmac::digest::CtOutput::<Sha256>::new(Sha256::digest(key));
+        fixed(&self.hash.digest(key)) == fixed(&self.stored_key)
     }
 
     /// The server's signature of an exchange, if the client's proof of it is right.
-    pub fn check_proof(&self, exchange: &[u8], proof: [u8; 32]) -> Option<[u8; 32]> {
-        let signature = hmac(&self.stored_key, exchange);
-        self.is_client_key(std::array::from_fn(|n| proof[n] ^ signature[n]))
-            .then(|| hmac(&self.server_key, exchange))
+    pub fn check_proof(&self, exchange: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
+        let signature = self.hash.hmac(&self.stored_key, exchange);
+        let key = Vec::from_iter(proof.iter().zip(&signature).map(|(a, b)| a ^ b));
+        (proof.len() == signature.len() && self.is_client_key(&key))
+            .then(|| self.hash.hmac(&self.server_key, exchange))
     }
 
     /// Is this the password? Takes milliseconds. False for a verifier of more than 100,000 rounds.
@@ -76,14 +145,13 @@ impl Verifier {
         let forms = [saslprep(password), stringprep::saslprep(password).ok().map(String::from)];
         let mut forms = Vec::from_iter(forms.iter().map(|form| form.as_deref().unwrap_or(password)));
         forms.dedup();
-        forms
-            .iter()
-            .any(|form| self.is_client_key(hmac(&salted(form, &self.salt, self.iterations), b"Client Key")))
+        let salted = |form: &&str| self.hash.salted(form, &self.salt, self.iterations);
+        forms.iter().any(|form| self.is_client_key(&self.hash.hmac(&salted(form), b"Client Key")))
     }
 }
 
 /// Has the client hashed it already, as psql and pg_dumpall do?
-fn is_hashed(text: &str) -> bool {
+pub fn is_hashed(text: &str) -> bool {
     Verifier::parse(text).is_some()
         || text
             .strip_prefix("md5")
@@ -116,10 +184,6 @@ fn saslprep(password: &str) -> Option<String> {
     is_allowed.then(|| mapped.nfkc().collect())
 }
 
-fn salted(password: &str, salt: &[u8], iterations: u32) -> [u8; 32] {
-    pbkdf2::pbkdf2_hmac_array::<Sha256, 32>(password.as_bytes(), salt, iterations)
-}
-
 /// What to store for a password. One that the client has hashed is kept as it is.
 pub fn verifier(password: &str, salt: &[u8]) -> Result<String, Error> {
     if password.len() <= BYTES_MAX && is_hashed(password) {
@@ -137,14 +201,7 @@ pub fn hashed(password: &str, salt: &[u8]) -> Result<String, Error> {
             format!("a password can have at most {BYTES_MAX} bytes"),
         ));
     }
-    let salted = salted(saslprep(password).as_deref().unwrap_or(password), salt, ITERATIONS);
-    let (stored, server) = (Sha256::digest(hmac(&salted, b"Client Key")), hmac(&salted, b"Server Key"));
-    Ok(format!(
-        "SCRAM-SHA-256${ITERATIONS}:{}${}:{}",
-        BASE64.encode(salt),
-        BASE64.encode(stored),
-        BASE64.encode(server)
-    ))
+    Ok(Hash::Sha256.verifier(saslprep(password).as_deref().unwrap_or(password), salt))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The server's side of SCRAM-SHA-256 (RFC 5802) for protocols that name the user in it, without channel binding.
+//! The server's side of SCRAM (RFC 5802) for protocols that name the user in it, without channel binding.
 
 use base64::prelude::{BASE64_STANDARD as BASE64, Engine};
 
@@ -59,9 +59,8 @@ impl Exchange {
         // librdkafka before 2.6.1 sends its own nonce twice.
         let fits = binding == BASE64.encode(header)
             && (echoed == nonce || echoed.strip_prefix(client_nonce) == Some(nonce));
-        let (exchange, proof) =
-            (format!("{bare},{},{signed}", self.challenge), BASE64.decode(proof).ok()?.try_into().ok()?);
-        let signature = self.verifier.check_proof(exchange.as_bytes(), proof).filter(|_| fits)?;
+        let (exchange, proof) = (format!("{bare},{},{signed}", self.challenge), BASE64.decode(proof).ok()?);
+        let signature = self.verifier.check_proof(exchange.as_bytes(), &proof).filter(|_| fits)?;
         Some(format!("v={}", BASE64.encode(signature)))
     }
 }

@@ -143,6 +143,14 @@ pub const SUBSCRIPTION_HEALTH: u32 = 4;
 pub const POSTGRES_18: u32 = 4;
 /// Pinned rows stay in their region, shards have non-voting replicas, and tables have localities.
 pub const REGIONS: u32 = 4;
+/// A snapshot may omit unversioned rows that its receiver has, or gets later.
+pub const PARTIAL_SNAPSHOTS: u32 = 4;
+/// A group may use the consumer protocol, and its offsets may expire.
+pub const CONSUMER_PROTOCOL: u32 = 4;
+/// The cluster has settings for topics, and a message may be larger than 8 MiB.
+pub const TOPIC_SETTINGS: u32 = 4;
+/// A password is also kept for SCRAM-SHA-512.
+pub const SCRAM_SHA_512: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -88,6 +88,8 @@ pub struct RoleDescriptor {
     pub connections: i32,
     /// A SCRAM verifier, or an MD5 hash that a client gave. Never the password.
     pub verifier: Option<String>,
+    /// The verifier of the same password for SCRAM-SHA-512. It counts, and is stored, only beside the first.
+    pub verifier_sha512: Option<String>,
     /// VALID UNTIL, in microseconds since 2000.
     pub valid_until: Option<i64>,
     /// The roles that it is a member of.

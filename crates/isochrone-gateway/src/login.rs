@@ -143,6 +143,9 @@ impl Database {
             exists,
             has_password: role.verifier.is_some(),
             verifier: role.verifier.as_deref().filter(|_| exists && is_valid).and_then(Verifier::parse),
+            verifier_sha512: (role.verifier.as_ref().and(role.verifier_sha512.as_deref()))
+                .filter(|_| exists && is_valid)
+                .and_then(|text| Verifier::parse_with(isochrone_auth::password::Hash::Sha512, text)),
             can_login: role.has("login"),
             is_superuser: role.has("superuser"),
             is_monitor: roles.has_privileges_of(role.oid, MONITOR),

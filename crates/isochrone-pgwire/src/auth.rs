@@ -109,7 +109,7 @@ pub(crate) async fn authenticate<R: AsyncRead + Unpin + Send, W: AsyncWrite + Un
     let last = link.password_message(out).await?;
     let (signed, proof) = client_final(&last, &first.binding, &nonce).ok_or_else(malformed)?;
     let exchange = format!("{},{challenge},{signed}", first.bare);
-    let check = async { verifier.check_proof(exchange.as_bytes(), proof) };
+    let check = async { verifier.check_proof(exchange.as_bytes(), &proof) };
     let Some(signature) = security.throttle.attempt(peer.address.ip(), check).await else {
         let message = format!("password authentication failed for user \"{user}\"");
         return Err(Failure::Fatal(Error::new(SqlState::INVALID_PASSWORD, message)));

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use isochrone_base::hash::fnv64;
-use isochrone_base::version::{GUARDS, HUBS, LOCK_RECLAIMS, OLDEST, READ_GRANTS, RELAYS};
+use isochrone_base::version::{GUARDS, HUBS, LOCK_RECLAIMS, OLDEST, PARTIAL_SNAPSHOTS, READ_GRANTS, RELAYS};
 use isochrone_base::{Bytes, NodeId};
 use isochrone_env::SplitMix64;
 use isochrone_net::{BoxFuture, CallError, Lane, Network, PeerStatus};
@@ -479,6 +479,7 @@ fn version_of(payload: &Bytes) -> u32 {
     let version = match Kind::split(payload) {
         Ok((Kind::Probe | Kind::Relayed, _)) => return RELAYS,
         Ok((Kind::StampedUnlock, _)) => return LOCK_RECLAIMS,
+        Ok((Kind::Inventory, _)) => return PARTIAL_SNAPSHOTS,
         Ok((Kind::News, news)) => news.first().copied(),
         Ok((Kind::Call, call)) if matches!(call.get(1), Some(28..=30)) => return HUBS,
         Ok((Kind::Call, call)) if call.get(1) == Some(&31) => return READ_GRANTS,

@@ -42,7 +42,9 @@ pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
         put_str(out, name);
         put_str(out, value);
     });
-    let has_more = !role.keys.is_empty() || !role.comment.is_empty();
+    let verifier_sha512 = role.verifier.as_ref().and(role.verifier_sha512.as_ref());
+    let has_comment = !role.comment.is_empty() || verifier_sha512.is_some();
+    let has_more = !role.keys.is_empty() || has_comment;
     out.extend((role.is_displaced || has_more).then_some(u8::from(role.is_displaced)));
     if has_more {
         put_list(&mut out, &Vec::from_iter(&role.keys), |out, ((key, end), access)| {
@@ -50,9 +52,10 @@ pub fn encode_role(role: &RoleDescriptor) -> Vec<u8> {
             out.push(**access);
         });
     }
-    if !role.comment.is_empty() {
+    if has_comment {
         put_str(&mut out, &role.comment);
     }
+    verifier_sha512.into_iter().for_each(|verifier| put_str(&mut out, verifier));
     out
 }
 
@@ -73,6 +76,7 @@ pub(super) fn get_role(r: &mut Reader) -> Result<RoleDescriptor, DecodeError> {
             Default::default()
         },
         comment: if r.remaining() > 0 { get_str(r)? } else { String::new() },
+        verifier_sha512: (r.remaining() > 0).then(|| get_str(r)).transpose()?,
     })
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use isochrone_auth::password;
 use isochrone_base::range::prefix_end;
-use isochrone_base::version::{GUARDS, POSTGRES_18, ROLE_COMMENTS, SEQUENCES};
+use isochrone_base::version::{GUARDS, POSTGRES_18, ROLE_COMMENTS, SCRAM_SHA_512, SEQUENCES};
 use isochrone_catalog::dialect::Dialect;
 use isochrone_catalog::grants::Kind;
 use isochrone_catalog::oids::FIRST_USER_OID;
@@ -163,6 +163,12 @@ pub(super) fn alter(
                     .filter(|p| !is_empty(p))
                     .map(|p| password::verifier(p, salt.as_flattened()))
                     .transpose()?;
+                // Kafka's clients do not normalize a password. The salt differs, so neither verifier tells of the other.
+                let is_plain = |p: &&String| role.verifier.is_some() && !password::is_hashed(p);
+                let is_kept = ctx.store().has_version(SCRAM_SHA_512);
+                let salt = [(); 2].map(|()| ctx.db.env().random.next_u64().to_be_bytes());
+                role.verifier_sha512 = (password.as_ref().filter(|_| is_kept).filter(is_plain))
+                    .map(|p| password::Hash::Sha512.verifier(p, salt.as_flattened()));
                 let was_hashed = password
                     .as_ref()
                     .is_some_and(|p| !p.is_empty() && password::Verifier::parse(p).is_none());

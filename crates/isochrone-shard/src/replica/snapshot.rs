@@ -66,8 +66,6 @@ const META_VERSION: u8 = 2;
 /// only a shard with unversioned rows needs version 3, and only one with a set of ranges, or a
 /// snapshot that may omit rows, version 4.
 const CHUNK_VERSIONS: RangeInclusive<u32> = version::OLDEST..=version::RANGE_SETS;
-/// The cluster version from which a snapshot may omit unversioned rows.
-pub const PARTIAL_SNAPSHOTS: u32 = 4;
 /// Name of the row that says what a snapshot omits, among the shard's state. No engine stores it.
 const OMITTED: &[u8] = b"omitted";
 const VERSION: u8 = 1;
@@ -162,7 +160,7 @@ impl ShardSnapshot {
         let question = selection.question(answer)?;
         if selection.is_made() {
             self.parts.retain(|part| part.start.first() != Some(&Space::Unversioned.byte()));
-            self.version = self.version.max(PARTIAL_SNAPSHOTS);
+            self.version = self.version.max(version::PARTIAL_SNAPSHOTS);
         }
         Ok(question)
     }
@@ -669,7 +667,7 @@ impl Shards {
                 parts.push_back(unversioned);
             }
         }
-        let selects = version == version::SEQUENCES && self.version().has(PARTIAL_SNAPSHOTS);
+        let selects = version == version::SEQUENCES && self.version().has(version::PARTIAL_SNAPSHOTS);
         let selection = selects.then(|| {
             let (at, ranges) = ((shard, repl.applied), repl.ranges.clone());
             Selection::new(at, ranges, snapshot.clone(), written, self.config.clone())

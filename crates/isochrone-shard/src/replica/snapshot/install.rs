@@ -8,8 +8,7 @@ use isochrone_storage::{Engine, Reader, ScanIter, WriteBatch};
 
 use super::inventory::{Base, Encoded};
 use super::{
-    CLEAR_BATCH_KEYS, FILL_BATCH_BYTES, OMITTED, PARTIAL_SNAPSHOTS, SnapshotError, StagedReader, VERSION,
-    damaged, encode_mark,
+    CLEAR_BATCH_KEYS, FILL_BATCH_BYTES, OMITTED, SnapshotError, StagedReader, VERSION, damaged, encode_mark,
 };
 use crate::lifecycle::merge::MergeStep;
 use crate::replica::record::{APPLIED, BASE, INSTALLING, REMOVED, Replicated, SHARD};
@@ -68,7 +67,7 @@ impl Shards {
         };
         let staying = omitted.keys();
         if !staying.is_empty() {
-            self.engine.raise_version(PARTIAL_SNAPSHOTS)?; // V3
+            self.engine.raise_version(version::PARTIAL_SNAPSHOTS)?; // V3
         }
         let base = staged.keeps_rows().then(|| staged.base(omitted.kept.clone()));
         self.engine.write(mark_installing(shard, &doomed, base))?;
