@@ -280,7 +280,10 @@ impl Binder<'_> {
 
     fn named_table(&mut self, name: &ast::ObjectName, item: &ast::FromItem) -> Result<Item, Error> {
         let (table, alias) = (name.parts.clone(), item.alias.as_deref());
-        let shown: Arc<str> = alias.unwrap_or(&table.name).into();
+        // The name of a topic may be longer than an identifier.
+        let shown: Arc<str> = alias
+            .unwrap_or(&table.name[..table.name.floor_char_boundary(isochrone_syntax::IDENTIFIER_BYTES_MAX)])
+            .into();
         let carried = self.carried_columns(&table.name);
         if table.schema.is_none()
             && let Some(query) = self.with_query(&table.name, &shown)?.or(self.system_part(&table.name)?)

@@ -91,7 +91,14 @@ impl Parser<'_> {
         let mut parts = vec![first.value];
         while self.eat(".") {
             compile::step();
-            parts.push(self.name_part()?.value);
+            // The name of a topic may be longer than an identifier.
+            let is_topic = parts == [crate::ast::TOPICS] && self.is_string();
+            let long = is_topic.then(|| self.string()).transpose()?;
+            parts.push(match long {
+                Some(name) if name.is_empty() => return Err(self.unexpected()),
+                Some(name) => name,
+                None => self.name_part()?.value,
+            });
         }
         let span = self.span_from(start);
         Ok(ObjectName::at(Name::from_parts(parts).map_err(|e| self.locate(e, span))?, span))

@@ -18,6 +18,10 @@ impl Display for ObjectName {
         for part in self.database.iter().chain(&self.schema) {
             write!(f, "{}.", quote_ident(part))?;
         }
+        if self.name.len() > crate::IDENTIFIER_BYTES_MAX && self.schema.as_deref() == Some(crate::ast::TOPICS)
+        {
+            return f.write_str(&quote_literal(&self.name));
+        }
         // These words are not reserved, but mean something else before a bracket or after a verb.
         let is_ambiguous = matches!(&*self.name, "operator" | "rollup" | "cube" | "if");
         f.write_str(&if is_ambiguous { quoted(&self.name) } else { quote_ident(&self.name) })
