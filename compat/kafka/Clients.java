@@ -20,7 +20,8 @@ public class Clients {
             admin = Admin.create(config());
             switch (arguments[0]) {
                 case "produce" -> produce();
-                case "groups" -> groups();
+                case "groups" -> groups("classic");
+                case "consumers" -> groups("consumer");
                 case "times" -> times(Long.parseLong(arguments[1]));
                 case "transactions" -> transactions();
                 case "admin" -> administer();
@@ -86,7 +87,8 @@ public class Clients {
         Member(String topic, String... pairs) {
             var config = config(pairs);
             config.putAll(Map.of("auto.offset.reset", "earliest", "enable.auto.commit", "false"));
-            config.putAll(Map.of("heartbeat.interval.ms", "300", "fetch.max.wait.ms", "100"));
+            config.put("fetch.max.wait.ms", "100");
+            if (!"consumer".equals(config.get("group.protocol"))) config.put("heartbeat.interval.ms", "300");
             client = new KafkaConsumer<>(config, new StringDeserializer(), new StringDeserializer());
             if (config.containsKey("group.id")) client.subscribe(List.of(topic), this);
             else client.assign(List.of(new TopicPartition(topic, 0)));
@@ -131,12 +133,12 @@ public class Clients {
         }
     }
 
-    static void groups() throws Exception {
-        var topic = create("java_groups", 4);
+    static void groups(String protocol) throws Exception {
+        var topic = create("java_groups_" + protocol, 4);
         var producer = producer();
-        var first = new Member(topic, "group.id", topic);
+        var first = new Member(topic, "group.id", topic, "group.protocol", protocol);
         soon("one member's partitions", first::share, 4);
-        var second = new Member(topic, "group.id", topic, "group.instance.id", "b");
+        var second = new Member(topic, "group.id", topic, "group.protocol", protocol, "group.instance.id", "b");
         soon("two members' partitions", () -> List.of(first.share(), second.share()), List.of(2, 2));
         for (int n = 0; n < 4; n++) send(producer, topic, n, "x");
         soon("records", () -> List.of(first.poll(), second.poll()), List.of(List.of("x", "x"), List.of("x", "x")));
@@ -144,7 +146,7 @@ public class Clients {
         second.client.commitSync();
         var before = List.of(first.rebalances, Set.copyOf(second.client.assignment()));
         second.client.close();
-        var again = new Member(topic, "group.id", topic, "group.instance.id", "b");
+        var again = new Member(topic, "group.id", topic, "group.protocol", protocol, "group.instance.id", "b");
         soon("after a static member's restart", () -> List.of(first.share(), again.share()), List.of(2, 2));
         for (int n = 0; n < 20; n++) first.poll();
         equal("rebalances and partitions", List.of(first.rebalances, again.client.assignment()), before);

@@ -123,7 +123,9 @@ def producer(**settings: Any) -> Any:
 
 def consumer(group: str = "", **settings: Any) -> Any:
     defaults = {"group_id": group or str(uuid.uuid4()), "auto_offset_reset": "earliest"}
-    common = {"enable_auto_commit": False, "isolation_level": "read_committed", "heartbeat_interval_ms": 300}
+    common = {"enable_auto_commit": False, "isolation_level": "read_committed"}
+    if settings.get("group_protocol") != "consumer":
+        common["heartbeat_interval_ms"] = 300
     return Consumer(config(**defaults | common | settings))
 
 

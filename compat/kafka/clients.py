@@ -5,7 +5,7 @@
 
 NAME is a check, such as java.groups, or a part of one, such as java or groups. Each check is a process with a
 timeout, and has topics and groups of its own. kcat cannot administer or put offsets in a transaction, and
-kafkajs has neither static members nor a compression but gzip.
+kafkajs has no static members, no consumer protocol, and no compression but gzip.
 
 Needs iproute2, kcat, confluent-kafka, psycopg, node with kafkajs in $NODE_PATH, and a JDK 17. The directory tree
 $KAFKA_JARS must hold kafka-clients 4, slf4j-api, lz4-java, snappy-java and zstd-jni.
@@ -252,6 +252,44 @@ def confluent_groups() -> None:
     first.client.close()
 
 
+def confluent_consumers() -> None:
+    """The consumer protocol, with a pattern, a topic that grows, and offsets in a transaction."""
+    first = Member(topic := create("confluent_consumers", "partitions = 2"), group_protocol="consumer")
+    soon("one member's partitions", first.poll, [0, 1])
+    sql(f"ALTER TOPIC {topic} SET (partitions = 4)")
+    soon("the new partitions", first.poll, [0, 1, 2, 3])
+    second = Member(topic, group_protocol="consumer")
+    second.client.subscribe(["^confluent_cons.*"])
+    pair(first, second)
+    expected = spread(topic, "x")
+    soon("records", lambda: first.poll() and second.poll() and sorted(first.seen + second.seen), expected)
+    client = admin.AdminClient(config())
+    group = result(client.describe_consumer_groups([topic]))
+    shares = [len(member.assignment.topic_partitions) for member in group.members]
+    equal("the group", (group.type.name, group.state, shares), ("CONSUMER", ConsumerGroupState.STABLE, [2, 2]))
+    first.client.commit(asynchronous=False)
+    writer = transactional(topic)
+    writer.begin_transaction()
+    positions = second.client.position(second.client.assignment())
+    writer.send_offsets_to_transaction(positions, second.client.consumer_group_metadata(), 20)
+    writer.commit_transaction(20)
+    soon("offsets and lag in SQL", lambda: stored_offsets(topic), [(1, 0)] * 4)
+    second.client.close()
+    soon("the remaining member's partitions", first.poll, [0, 1, 2, 3])
+    first.client.close()
+    classic, expected = Member(topic), spread(topic, "y")
+    soon("a classic member goes on", lambda: classic.poll() and sorted(classic.seen), expected)
+
+
+def confluent_limits() -> None:
+    topic, value = create("confluent_limits", "max_message_bytes = 11000000"), os.urandom(10 << 20)
+    client = transactional(topic, message_max_bytes=11_000_000, transaction_timeout_ms=3_600_000)
+    client.begin_transaction()
+    send(client, topic, {"value": value})
+    client.commit_transaction(20)
+    require("a message of 10 MiB", [message.value() for message in read(topic)] == [value])
+
+
 def confluent_static() -> None:
     topic = create("confluent_static", "partitions = 4")
     first = Member(topic, group_instance_id="a")
@@ -383,6 +421,7 @@ def confluent_sasl() -> None:
     denied = KafkaError.TOPIC_AUTHORIZATION_FAILED
     send(producer(), readable, *plain("a"))
     equal("with SELECT", values(readable, **login), ["a"])
+    equal("with SCRAM-SHA-512", values(readable, **login | {"sasl_mechanism": "SCRAM-SHA-512"}), ["a"])
     equal("with INSERT", send(producer(**login), writable, *plain("b")), [0])
     refused("without INSERT", lambda: send(producer(**login), readable, *plain("c")), denied)
     reader = brokers.assigned(writable, 1, **login)
@@ -465,7 +504,8 @@ def external(client: str, name: str) -> None:
 CHECKS: dict[str, Callable[[], None]] = {
     f"{client}.{name}": functools.partial(external, client, name)
     for client in ("java", "kafkajs")
-    for name in ("produce", "groups", "times", "transactions", "admin")
+    for name in ("produce", "groups", "consumers", "times", "transactions", "admin")
+    if (client, name) != ("kafkajs", "consumers")
 } | {
     name.replace("_", "."): function for name, function in globals().items() if name.startswith(("kcat_", "confluent_"))
 }

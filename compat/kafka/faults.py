@@ -2,6 +2,7 @@
 """Checks that no record is lost, stored twice or out of order while nodes are killed and shards move.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/faults.py [--records 1000000] [--seed S]
+        [--group-protocol classic|consumer]
 
 Three nodes, which a fourth joins, suffer kill -9, leader transfers, splits and moves of replicas. Meanwhile
 idempotent and transactional producers, a changing consumer group, SQL publishers, SQL consumers and a change
@@ -41,6 +42,10 @@ from harness.checks import (
 PARTITIONS = 6
 PRODUCERS = 2
 RECORDS_PER_SECOND = 6000
+PROTOCOLS: dict[str, dict[str, Any]] = {
+    "classic": {"session_timeout_ms": 10000},
+    "consumer": {"group_protocol": "consumer"},
+}
 TRANSACTION_RECORDS = 8
 NODES = (1, 2, 3, 4)
 SCHEMA = (
@@ -69,7 +74,8 @@ def texts(topic: str) -> list[str]:
 
 
 class Run:
-    def __init__(self, cluster: brokers.Brokers, records: int, seed: int) -> None:
+    def __init__(self, cluster: brokers.Brokers, records: int, seed: int, protocol: str) -> None:
+        self.protocol = protocol
         self.cluster, self.records, self.seed = cluster, records, seed
         self.counts: collections.Counter[str] = collections.Counter()
         self.lock, self.stop_writers, self.stop_readers = threading.Lock(), threading.Event(), threading.Event()
@@ -141,8 +147,8 @@ class Run:
         """The first member stays. The others come and go while the writers run."""
         stop = self.stop_writers if me else self.stop_readers
         while not stop.is_set():
-            settings = {"enable_auto_commit": True, "auto_commit_interval_ms": 500, "session_timeout_ms": 10000}
-            settings["enable_auto_offset_store"] = False
+            settings = {"enable_auto_commit": True, "auto_commit_interval_ms": 500, "enable_auto_offset_store": False}
+            settings |= PROTOCOLS[self.protocol]
             leaves, repeated = time.monotonic() + chance.uniform(5, 20), 0
             with contextlib.closing(brokers.consumer("readers", **settings)) as client:
                 client.subscribe(["records"], on_assign=lambda *_: self.count("assignments to members"))
@@ -417,7 +423,7 @@ class Run:
 def main(options: argparse.Namespace) -> None:
     print(f"Seed {options.seed}", flush=True)
     with brokers.running(3) as cluster:
-        run = Run(cluster, options.records, options.seed)
+        run = Run(cluster, options.records, options.seed, options.group_protocol)
         try:
             run.run()
         finally:
@@ -430,5 +436,6 @@ def main(options: argparse.Namespace) -> None:
 if __name__ == "__main__":
     parser = brokers.parser(__doc__)
     parser.add_argument("--records", type=int, default=1_000_000)
+    parser.add_argument("--group-protocol", choices=PROTOCOLS, default="classic")
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     brokers.launch(parser.parse_args(), main)

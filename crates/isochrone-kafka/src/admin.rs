@@ -3,7 +3,7 @@
 use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
 use isochrone_syntax::ast::{
     AlterRelation, CreateTopic, Ddl, DropObjects, ObjectKind, ObjectRef, Parameter, ParameterChange,
-    Relation, RelationAction, TOPICS, TransactionControl, Utility,
+    Relation, RelationAction, Statement, TOPICS, TransactionControl, Utility,
 };
 use isochrone_syntax::name::Name;
 use isochrone_topics::{Code, Error, Result, Topic};
@@ -17,8 +17,9 @@ use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::*;
 use uuid::Uuid;
 
+use crate::broker_settings::replication_factor;
 use crate::call::{Call, Fatal, SEE, TIMED_OUT, TOPIC_AUTHORIZATION_FAILED, owned, text, why};
-use crate::configs;
+use crate::configs::{self, Shown};
 
 const TOPIC_ALREADY_EXISTS: Code = Code(36);
 const INVALID_PARTITIONS: Code = Code(37);
@@ -31,9 +32,13 @@ pub(crate) fn defaults(call: &Call) -> (bool, i32) {
         .map_or((true, 1), |policy| (policy.kafka_auto_create_topics, policy.kafka_default_partitions as i32))
 }
 
+/// Kafka keeps its own state in these topics. An empty one would tell a monitor that there are no groups.
+pub(crate) fn is_internal(name: &str) -> bool {
+    matches!(name, "__consumer_offsets" | "__transaction_state" | "__share_group_state")
+}
+
 /// With `only_validates`, the statement is rolled back.
-async fn define(call: &Call, statement: Ddl, only_validates: bool) -> Result<()> {
-    let user = call.catalog.roles.name(call.role, None).unwrap_or_default().to_owned();
+pub(crate) async fn define(call: &Call, statement: Ddl, only_validates: bool) -> Result<()> {
     let script = if only_validates {
         let begin =
             Utility::Transaction(TransactionControl::Begin { modes: Default::default(), start: false });
@@ -42,6 +47,11 @@ async fn define(call: &Call, statement: Ddl, only_validates: bool) -> Result<()>
     } else {
         vec![statement.into()]
     };
+    run(call, script).await
+}
+
+pub(crate) async fn run(call: &Call, script: Vec<Statement>) -> Result<()> {
+    let user = call.catalog.roles.name(call.role, None).unwrap_or_default().to_owned();
     let done = (call.service.definitions)(user, call.service.database.clone(), script).await;
     done.map_err(|error| {
         let code = match error.sqlstate.code() {
@@ -49,6 +59,7 @@ async fn define(call: &Call, statement: Ddl, only_validates: bool) -> Result<()>
             "42P07" => TOPIC_ALREADY_EXISTS,
             "42P01" => Code::UNKNOWN_TOPIC_OR_PARTITION,
             "22023" => Code::INVALID_CONFIG,
+            "42704" | "0A000" | "55000" => Code::INVALID_REQUEST,
             "2BP01" | "54000" => Code::POLICY_VIOLATION,
             _ => return Error::Store(isochrone_kv::Error::Unavailable(error.message.to_string())),
         };
@@ -104,6 +115,9 @@ pub(crate) async fn create(
     only_validates: bool,
 ) -> Result<i32> {
     isochrone_topics::check_name(name)?;
+    if is_internal(name) {
+        return Err(Code::INVALID_TOPIC.because("offsets and transactions are not kept in topics here"));
+    }
     Config::parse(settings)?;
     let partitions = if partitions == -1 { defaults(call).1 } else { partitions };
     if !(1..=PARTITIONS_MAX).contains(&partitions) {
@@ -132,13 +146,20 @@ async fn create_one(call: &Call, asked: CreatableTopic, only_validates: bool) ->
         name: asked.name
     });
     if let Ok(partitions) = made {
-        let now = call.service.db.catalog().current().of(call.catalog.database);
-        let config = |(name, value, config_source)| {
-            message!(CreatableTopicConfigs { name, value: Some(value), config_source })
+        let config = |Shown { name, value, source, .. }| {
+            message!(CreatableTopicConfigs {
+                name: text(name),
+                value: Some(text(value)),
+                config_source: source as i8
+            })
         };
-        result.topic_id = now.topic(&result.name).map_or(Uuid::nil(), |table| call.id_of(table));
-        (result.num_partitions, result.replication_factor) = (partitions, 1);
-        result.configs = Some(configs::effective(&settings).map(config).collect());
+        let table = call.current_catalog().topic(&result.name).cloned();
+        result.topic_id = table.as_ref().map_or(Uuid::nil(), |table| call.id_of(table));
+        let settings =
+            table.as_ref().and_then(|table| table.topic.as_ref()).map_or(&settings, |topic| &topic.settings);
+        result.configs = Some(configs::effective(settings).map(config).collect());
+        (result.num_partitions, result.replication_factor) =
+            (partitions, replication_factor(call).await as i16);
     }
     result
 }

@@ -7,7 +7,10 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, RequestHeader, Respo
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 
 use crate::call::{Call, Fatal, text};
-use crate::{admin, configs, fetch, groups, metadata, offsets, produce, transactions};
+use crate::{
+    acls, admin, configs, consumers, fetch, groups, inspection, look_ups, metadata, offsets, produce,
+    reassignments, transactions,
+};
 
 const UNSUPPORTED_VERSION: i16 = 35;
 /// Longest request that is not a `Produce`. The library reads those, and may need [`DECODED_TIMES`] as much.
@@ -65,8 +68,8 @@ macro_rules! calls {
 
 calls! {
     Fetch 4..=18 FetchRequest => fetch::fetch;
-    ListOffsets 1..=10 ListOffsetsRequest => fetch::list_offsets;
-    OffsetForLeaderEpoch 2..=4 OffsetForLeaderEpochRequest => fetch::offset_for_epoch;
+    ListOffsets 1..=10 ListOffsetsRequest => look_ups::list_offsets;
+    OffsetForLeaderEpoch 2..=4 OffsetForLeaderEpochRequest => look_ups::offset_for_epoch;
     Metadata 0..=13 MetadataRequest => metadata::metadata;
     DescribeCluster 0..=2 DescribeClusterRequest => metadata::describe_cluster;
     FindCoordinator 0..=6 FindCoordinatorRequest => metadata::find_coordinator;
@@ -77,6 +80,8 @@ calls! {
     DescribeGroups 0..=6 DescribeGroupsRequest => groups::describe;
     ListGroups 0..=5 ListGroupsRequest => groups::list;
     DeleteGroups 0..=2 DeleteGroupsRequest => groups::delete;
+    ConsumerGroupHeartbeat 0..=1 ConsumerGroupHeartbeatRequest => consumers::heartbeat;
+    ConsumerGroupDescribe 0..=1 ConsumerGroupDescribeRequest => consumers::describe;
     OffsetCommit 2..=9 OffsetCommitRequest => offsets::commit;
     OffsetFetch 1..=9 OffsetFetchRequest => offsets::fetch;
     OffsetDelete 0..=0 OffsetDeleteRequest => offsets::delete;
@@ -92,8 +97,17 @@ calls! {
     CreatePartitions 0..=3 CreatePartitionsRequest => admin::create_partitions;
     DeleteRecords 0..=2 DeleteRecordsRequest => admin::delete_records;
     DescribeConfigs 1..=4 DescribeConfigsRequest => configs::describe;
+    ListConfigResources 0..=1 ListConfigResourcesRequest => configs::list;
     AlterConfigs 0..=2 AlterConfigsRequest => configs::replace;
     IncrementalAlterConfigs 0..=1 IncrementalAlterConfigsRequest => configs::alter;
+    DescribeAcls 1..=3 DescribeAclsRequest => acls::describe;
+    CreateAcls 1..=3 CreateAclsRequest => acls::create;
+    DeleteAcls 1..=3 DeleteAclsRequest => acls::delete;
+    DescribeLogDirs 1..=4 DescribeLogDirsRequest => inspection::log_dirs;
+    DescribeProducers 0..=0 DescribeProducersRequest => inspection::producers;
+    ListPartitionReassignments 0..=0 ListPartitionReassignmentsRequest => reassignments::list;
+    AlterPartitionReassignments 0..=1 AlterPartitionReassignmentsRequest => reassignments::alter;
+    ElectLeaders 0..=2 ElectLeadersRequest => reassignments::elect;
 }
 
 /// A response with its length, and the call whose account holds it. It is empty if the client wants none.

@@ -7,6 +7,7 @@ use isochrone_base::memory::Account;
 use isochrone_base::sync::lock;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::descriptor::TableDescriptor;
+use isochrone_catalog::roles::{MONITOR, SUPERUSER};
 use isochrone_gateway::kafka_resources::Resources;
 use isochrone_gateway::topics::AsTopic;
 use isochrone_net::tls::Port;
@@ -28,6 +29,7 @@ pub(crate) const NOT_LEADER: Code = Code(6);
 /// The outcome is unknown, and a client may try again.
 pub(crate) const TIMED_OUT: Code = Code(7);
 pub(crate) const TOPIC_AUTHORIZATION_FAILED: Code = Code(29);
+pub(crate) const CLUSTER_AUTHORIZATION_FAILED: Code = Code(31);
 const UNKNOWN_TOPIC_ID: Code = Code(100);
 
 /// Why a connection is closed.
@@ -45,6 +47,13 @@ pub(crate) struct Call {
     pub version: i16,
     /// It holds the request and its answer.
     pub memory: Mutex<Account>,
+    /// That of its connection.
+    pub fetches: Arc<tokio::sync::Mutex<crate::fetch::Session>>,
+}
+
+/// What tells a topic from the others that this cluster has ever had.
+pub(crate) fn topic_id(table: &TableDescriptor) -> u64 {
+    u64::from(table.oid) << 32 | u64::from(table.table_id)
 }
 
 pub(crate) fn text(text: impl Into<String>) -> StrBytes {
@@ -71,6 +80,20 @@ impl Call {
         Resources::of(&self.catalog).caller(self.role)
     }
 
+    pub fn is_monitor(&self) -> bool {
+        self.catalog.roles.is_superuser(self.role) || self.catalog.roles.has_privileges_of(self.role, MONITOR)
+    }
+
+    /// The caller for a look at a group or a transactional id. A role that monitors sees all of them.
+    pub fn observer(&self) -> Caller {
+        Resources::of(&self.catalog).caller(if self.is_monitor() { SUPERUSER } else { self.role })
+    }
+
+    /// The catalog after the definitions that this call has run.
+    pub fn current_catalog(&self) -> Arc<CatalogSnapshot> {
+        self.service.db.catalog().current().of(self.catalog.database)
+    }
+
     /// The code for a result. `unavailable` stands for a failure that may pass.
     pub fn code<T>(&self, result: &Result<T>, unavailable: Code) -> i16 {
         let Err(error) = result else { return 0 };
@@ -84,6 +107,7 @@ impl Call {
         };
         if [
             TOPIC_AUTHORIZATION_FAILED,
+            CLUSTER_AUTHORIZATION_FAILED,
             Code::GROUP_AUTHORIZATION_FAILED,
             Code::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         ]
@@ -103,7 +127,7 @@ impl Call {
 
     /// It is never used again, in any cluster.
     pub fn id_of(&self, table: &TableDescriptor) -> Uuid {
-        Uuid::from_u64_pair(self.topics.cluster_id(), u64::from(table.oid) << 32 | u64::from(table.table_id))
+        Uuid::from_u64_pair(self.topics.cluster_id(), topic_id(table))
     }
 
     /// A topic by its id, or by its name if that is nil, on which the role has one of these privileges.
@@ -117,7 +141,12 @@ impl Call {
         };
         let denied =
             || TOPIC_AUTHORIZATION_FAILED.because(format!("permission denied for topic {}", table.name));
-        self.catalog.allows_topic(self.role, table, privileges).then_some(table).ok_or_else(denied)
+        self.allows(table, privileges).then_some(table).ok_or_else(denied)
+    }
+
+    /// A role that monitors sees all topics, as it does in SQL's views.
+    fn allows(&self, table: &TableDescriptor, privileges: &str) -> bool {
+        self.catalog.allows_topic(self.role, table, privileges) || privileges == SEE && self.is_monitor()
     }
 
     pub fn topic_or_id(&self, name: &str, id: Uuid, privileges: &str) -> Result<Topic> {
@@ -130,10 +159,7 @@ impl Call {
 
     /// The topics on which the role has one of these privileges.
     pub fn all_tables(&self, privileges: &str) -> Vec<&Arc<TableDescriptor>> {
-        self.catalog
-            .topics()
-            .filter(|table| self.catalog.allows_topic(self.role, table, privileges))
-            .collect()
+        self.catalog.topics().filter(|table| self.allows(table, privileges)).collect()
     }
 
     /// This node is among them, also before its port is announced.

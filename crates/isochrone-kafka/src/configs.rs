@@ -1,15 +1,15 @@
-//! The calls that show and change the settings of topics. Those of a broker can only be shown.
+//! The calls that show and change the settings of topics and of brokers.
 
-use isochrone_kv::topic_config::{Config, SETTINGS};
+use isochrone_kv::topic_config::{Config, Kind, SETTINGS, Setting};
 use isochrone_topics::{Code, Result};
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use crate::admin::{alter_topic, defaults};
+use crate::admin::alter_topic;
+use crate::broker_settings;
 use crate::call::{Call, Fatal, SEE, TIMED_OUT, owned, text, why};
 
 /// What the settings of a topic take in an answer.
@@ -18,50 +18,96 @@ pub(crate) const TOPIC_BYTES: usize = 16 << 10;
 /// Kinds of resources.
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
-/// Where a value comes from.
-const GIVEN: i8 = 1;
-const DEFAULT: i8 = 5;
 /// What `IncrementalAlterConfigs` does with a setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-type Settings = Vec<(String, String)>;
+pub(crate) type Settings = Vec<(String, String)>;
 
-/// All settings of a topic that has these, each with its value and where that comes from.
-pub(crate) fn effective(given: &[(String, String)]) -> impl Iterator<Item = (StrBytes, StrBytes, i8)> {
-    SETTINGS.iter().map(|&(name, default)| match given.iter().find(|pair| pair.0 == name) {
-        Some((_, value)) => (name.into(), text(value), GIVEN),
-        None => (name.into(), default.into(), DEFAULT),
-    })
+/// Where a value comes from, by Kafka's numbers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Topic = 1,
+    ClusterDefault = 3,
+    /// It is fixed while the node runs, or set in SQL.
+    Broker = 4,
+    Default = 5,
 }
 
-fn given(call: &Call, kind: i8, name: &str) -> Result<Settings> {
-    if kind != TOPIC {
-        return Err(Code::INVALID_REQUEST.because("only the settings of topics are supported here"));
+/// A setting as clients see it.
+pub(crate) struct Shown {
+    pub name: String,
+    pub value: String,
+    pub source: Source,
+    pub kind: Kind,
+    pub has_effect: bool,
+    pub is_read_only: bool,
+}
+
+impl Shown {
+    /// `source` is that of the given values.
+    pub fn of(
+        &Setting { name, default, kind, has_effect }: &Setting,
+        given: &[(String, String)],
+        source: Source,
+    ) -> Shown {
+        let given = given.iter().find(|pair| pair.0 == name);
+        let (value, source) = given.map_or((default, Source::Default), |(_, value)| (value, source));
+        Shown { name: name.into(), value: value.into(), source, kind, has_effect, is_read_only: false }
     }
-    Ok(call.table(name, Uuid::nil(), SEE)?.topic.iter().flat_map(|topic| topic.settings.clone()).collect())
+
+    fn described(self) -> DescribeConfigsResourceResult {
+        let config_type = match self.kind {
+            Kind::Boolean => 1,
+            Kind::Text(_) => 2,
+            Kind::Int(..) => 3,
+            Kind::Long(_) => 5,
+            Kind::Double => 6,
+            Kind::List => 7,
+        };
+        message!(DescribeConfigsResourceResult {
+            name: text(self.name),
+            value: Some(text(self.value)),
+            config_source: self.source as i8,
+            read_only: self.is_read_only,
+            config_type,
+            documentation: match self.source {
+                _ if !self.has_effect => Some("Isochrone keeps this setting, but it has no effect.".into()),
+                Source::ClusterDefault =>
+                    Some("New topics begin with this value. Older ones keep theirs.".into()),
+                _ => None,
+            },
+        })
+    }
 }
 
-/// What tools look for.
-fn of_broker(call: &Call) -> Vec<(StrBytes, StrBytes, i8)> {
-    let (creates, partitions) = defaults(call);
-    let own = [
-        ("auto.create.topics.enable", creates.to_string()),
-        ("num.partitions", partitions.to_string()),
-        ("default.replication.factor", "1".into()),
-        ("delete.topic.enable", "true".into()),
-    ];
-    let of_topics = [
-        ("log.cleanup.policy", "cleanup.policy"),
-        ("log.retention.ms", "retention.ms"),
-        ("message.max.bytes", "max.message.bytes"),
-    ];
-    let of_topics = of_topics
-        .into_iter()
-        .filter_map(|(name, of)| Some((name, SETTINGS.iter().find(|pair| pair.0 == of)?.1.into())));
-    own.into_iter().chain(of_topics).map(|(name, value)| (name.into(), text(value), DEFAULT)).collect()
+/// All settings of a topic that has these.
+pub(crate) fn effective(given: &[(String, String)]) -> impl Iterator<Item = Shown> {
+    SETTINGS.iter().map(|setting| Shown::of(setting, given, Source::Topic))
+}
+
+/// For a broker, the defaults of topics, under their names there.
+async fn given(call: &Call, kind: i8, name: &str) -> Result<Settings> {
+    match kind {
+        TOPIC => Ok(call
+            .table(name, Uuid::nil(), SEE)?
+            .topic
+            .iter()
+            .flat_map(|topic| topic.settings.clone())
+            .collect()),
+        BROKER if name.is_empty() => broker_settings::given(call).await,
+        BROKER => {
+            Err(Code::INVALID_REQUEST.because("brokers have no settings of their own; change their default"))
+        }
+        _ => Err(Code::INVALID_REQUEST.because("only topics and brokers have settings here")),
+    }
+}
+
+/// The setting of topics that a name stands for in this kind of resource.
+fn setting(kind: i8, name: &str) -> Result<&'static Setting> {
+    if kind == BROKER { broker_settings::topic_setting(name) } else { Ok(Setting::named(name)?) }
 }
 
 pub(crate) async fn describe(
@@ -72,18 +118,13 @@ pub(crate) async fn describe(
     for asked in request.resources {
         call.charge(TOPIC_BYTES)?;
         let found = match asked.resource_type {
-            BROKER => Ok(of_broker(call)),
-            kind => given(call, kind, &asked.resource_name).map(|given| effective(&given).collect()),
+            BROKER => broker_settings::shown(call, asked.resource_name.is_empty()).await,
+            kind => given(call, kind, &asked.resource_name).await.map(|given| effective(&given).collect()),
         };
         let (error_code, error_message, keys) =
             (call.code(&found, TIMED_OUT), why(&found), asked.configuration_keys.unwrap_or_default());
-        let wanted = found.into_iter().flatten().filter(|(name, ..)| keys.is_empty() || keys.contains(name));
-        let read_only = asked.resource_type == BROKER;
-        let configs = wanted
-            .map(|(name, value, config_source)| {
-                message!(DescribeConfigsResourceResult { name, value: Some(value), config_source, read_only })
-            })
-            .collect();
+        let is_wanted = |shown: &Shown| keys.is_empty() || keys.iter().any(|key| key.as_str() == shown.name);
+        let configs = found.into_iter().flatten().filter(is_wanted).map(Shown::described).collect();
         results.push(message!(DescribeConfigsResult {
             error_code,
             error_message,
@@ -95,7 +136,7 @@ pub(crate) async fn describe(
     Ok(message!(DescribeConfigsResponse { results }))
 }
 
-/// Gives a topic the settings that `change` makes of its present ones.
+/// Gives a topic, or the default of brokers, the settings that `change` makes of its present ones.
 async fn store(
     call: &Call,
     kind: i8,
@@ -103,10 +144,13 @@ async fn store(
     only_validates: bool,
     change: impl FnOnce(&Settings) -> Result<Settings>,
 ) -> Result<()> {
-    let old = given(call, kind, name)?;
+    let old = given(call, kind, name).await?;
     let new = change(&old)?;
     Config::parse(&new)?;
-    alter_topic(call, name, [&old, &new], only_validates).await
+    match kind {
+        BROKER => broker_settings::store(call, &new, only_validates).await,
+        _ => alter_topic(call, name, [&old, &new], only_validates).await,
+    }
 }
 
 /// `AlterConfigs` sets what it does not name to its default.
@@ -116,13 +160,12 @@ pub(crate) async fn replace(
 ) -> std::result::Result<AlterConfigsResponse, Fatal> {
     let mut responses = Vec::new();
     for asked in request.resources {
-        let new = asked
-            .configs
-            .iter()
-            .filter_map(|config| Some((owned(&config.name), owned(config.value.as_ref()?))))
-            .collect();
+        let named = asked.configs.iter().filter_map(|config| Some((&config.name, config.value.as_ref()?)));
+        let new = named
+            .map(|(name, value)| Ok((setting(asked.resource_type, name)?.name.to_owned(), owned(value))));
+        let new = new.collect();
         let stored =
-            store(call, asked.resource_type, &asked.resource_name, request.validate_only, |_| Ok(new)).await;
+            store(call, asked.resource_type, &asked.resource_name, request.validate_only, |_| new).await;
         let (error_code, error_message) = (call.code(&stored, TIMED_OUT), why(&stored));
         responses.push(message!(alter_configs_response::AlterConfigsResourceResponse {
             error_code,
@@ -134,10 +177,13 @@ pub(crate) async fn replace(
     Ok(message!(AlterConfigsResponse { responses }))
 }
 
-fn apply(settings: &mut Settings, config: &incremental_alter_configs_request::AlterableConfig) -> Result<()> {
-    let unknown =
-        || Code::INVALID_CONFIG.because(format!("unrecognized setting \"{}\" of a topic", config.name));
-    let (_, present, _) = effective(settings).find(|(name, ..)| *name == config.name).ok_or_else(unknown)?;
+fn apply(
+    kind: i8,
+    settings: &mut Settings,
+    config: &incremental_alter_configs_request::AlterableConfig,
+) -> Result<()> {
+    let setting = setting(kind, &config.name)?;
+    let present = Shown::of(setting, settings, Source::Topic).value;
     let value = match (config.config_operation, config.value.as_deref()) {
         (DELETE, _) => None,
         (SET, Some(value)) => Some(value.to_owned()),
@@ -149,8 +195,8 @@ fn apply(settings: &mut Settings, config: &incremental_alter_configs_request::Al
         }
         _ => return Err(Code::INVALID_REQUEST.into()),
     };
-    settings.retain(|(name, _)| config.name != **name);
-    settings.extend(value.map(|value| (owned(&config.name), value)));
+    settings.retain(|(name, _)| name != setting.name);
+    settings.extend(value.map(|value| (setting.name.to_owned(), value)));
     Config::parse(settings)?;
     Ok(())
 }
@@ -163,7 +209,11 @@ pub(crate) async fn alter(
     for asked in request.resources {
         let change = |old: &Settings| {
             let mut new = old.clone();
-            asked.configs.iter().try_for_each(|config| apply(&mut new, config)).map(|()| new)
+            asked
+                .configs
+                .iter()
+                .try_for_each(|config| apply(asked.resource_type, &mut new, config))
+                .map(|()| new)
         };
         let stored =
             store(call, asked.resource_type, &asked.resource_name, request.validate_only, change).await;
@@ -176,4 +226,20 @@ pub(crate) async fn alter(
         }));
     }
     Ok(message!(IncrementalAlterConfigsResponse { responses }))
+}
+
+/// What has settings. Version 0 asks only for subscriptions to clients' metrics, of which there are none.
+pub(crate) async fn list(
+    call: &Call,
+    request: ListConfigResourcesRequest,
+) -> std::result::Result<ListConfigResourcesResponse, Fatal> {
+    let brokers = call.brokers().await?.into_iter().map(|broker| (BROKER, broker.node.to_string()));
+    let all = brokers.chain(call.all_tables(SEE).into_iter().map(|table| (TOPIC, table.name.clone())));
+    let kinds = &request.resource_types;
+    let wanted = all.filter(|(kind, _)| call.version > 0 && (kinds.is_empty() || kinds.contains(kind)));
+    let config_resources = Vec::from_iter(wanted.map(|(resource_type, name)| {
+        message!(list_config_resources_response::ConfigResource { resource_type, resource_name: text(name) })
+    }));
+    call.charge(config_resources.iter().map(|resource| 128 + 2 * resource.resource_name.len()).sum())?;
+    Ok(message!(ListConfigResourcesResponse { config_resources }))
 }

@@ -4,6 +4,7 @@
 //! when those before it are answered.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use isochrone_kv::BoxFuture;
 use isochrone_net::admission::Ticket;
@@ -25,6 +26,7 @@ use crate::service::Service;
 
 /// Requests of a connection that wait for their answers. Clients send at most five that want one.
 const IN_FLIGHT_MAX: usize = 16;
+const FIRST_REQUEST_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// A request that waits for its answer.
 struct InFlight {
@@ -69,6 +71,17 @@ impl Service {
         let (address, origin) =
             (stream.peer_addr().map_err(io_error)?.ip(), self.security.origin(&stream).map_err(io_error)?);
         stream.set_nodelay(true).map_err(io_error)?;
+        // A client that needs no login may connect long before its first request.
+        if origin.trusted && !self.db.last_known_login_role("root").has_password {
+            tokio::select! {
+                biased;
+                first = tokio::time::timeout(FIRST_REQUEST_WAIT_MAX, tls::begins(&stream)) => {
+                    let _seen_again = first.map_err(|_| "the client has sent nothing")?;
+                }
+                why = ticket.evicted() => return Err(why.into()),
+                _ = stopping.changed() => return Ok(()),
+            }
+        }
         let log_in = async {
             let Ok(begins_tls) = tls::begins(&stream).await else { return Ok(None) };
             let (stream, monitor) = ClientStream::new(stream);
@@ -138,7 +151,7 @@ impl Service {
         mut next: Option<Frame>,
         queue: mpsc::Sender<InFlight>,
     ) -> Result<(), Fatal> {
-        let mut joined = Joined::default();
+        let (mut joined, fetches) = (Joined::default(), Arc::<tokio::sync::Mutex<_>>::default());
         while let Ok(place) = queue.reserve().await {
             let frame = if next.is_some() { next.take() } else { self.read_frame(reader, true).await? };
             let Some((frame, memory)) = frame else { break };
@@ -156,6 +169,7 @@ impl Service {
                 client,
                 version,
                 memory,
+                fetches: fetches.clone(),
             };
             let answer = match key {
                 ApiKey::Produce => produce::begin(head, body, call, &mut joined).await?,

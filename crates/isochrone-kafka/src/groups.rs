@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use isochrone_gateway::topics::AsTopic;
-use isochrone_topics::groups::{Group, Identity, Join, Joined, Member, State};
+use isochrone_topics::groups::{Consumer, Group, Identity, Join, Joined, Member, State};
 use isochrone_topics::{Code, Resource, Result, offsets};
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
@@ -12,9 +12,10 @@ use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use crate::call::{Call, Fatal, READ, owned, text};
+use crate::consumers;
 
 pub(crate) fn identity(
     group: &StrBytes,
@@ -25,15 +26,54 @@ pub(crate) fn identity(
     Identity { group: owned(group), generation, id: owned(id), instance: instance.as_ref().map(owned) }
 }
 
+/// A member as far as its connection tells.
+pub(crate) fn member(call: &Call, id: &StrBytes, instance: &Option<StrBytes>) -> Member {
+    Member {
+        id: owned(id),
+        instance: instance.as_ref().map(owned),
+        client: call.client[..call.client.floor_char_boundary(256)].to_owned(),
+        host: format!("/{}", call.address),
+        ..Member::default()
+    }
+}
+
+/// What a member takes in a description of its group.
+pub(crate) fn described_bytes(member: &Member) -> usize {
+    let Consumer { subscription, assigned, target, .. } = &member.consumer;
+    let classic = member.protocols.iter().map(|(_, bytes)| bytes.len()).chain([member.assignment.len()]);
+    let names = subscription.topics.iter().chain(&subscription.pattern).map(|name| name.len() + 32);
+    4_096 + 2 * classic.chain(names).sum::<usize>() + 64 * (assigned.len() + target.len())
+}
+
+/// The subscription and the assignment of a member, as the classic protocol has them. Older tools read those.
+fn in_classic_form(call: &Call, group: &Group, member: &Member) -> std::result::Result<[Bytes; 2], Fatal> {
+    fn encoded(message: &impl Encodable) -> std::result::Result<Bytes, Fatal> {
+        let mut bytes = BytesMut::from(&0_i16.to_be_bytes()[..]);
+        message.encode(&mut bytes, 0).map(|()| bytes.freeze()).map_err(|error| error.to_string())
+    }
+    if !group.has_consumers {
+        return Ok([
+            member.subscription(&group.protocol).cloned().unwrap_or_default(),
+            member.assignment.clone(),
+        ]);
+    }
+    let names = member.consumer.subscription.topics.iter();
+    let topics = names.filter(|name| isochrone_topics::check_name(name).is_ok()).map(text).collect();
+    let topic =
+        |(_, topic, partitions)| message!(consumer_protocol_assignment::TopicPartition { topic, partitions });
+    let assigned_partitions =
+        consumers::named(call, &member.consumer.assigned).into_iter().map(topic).collect();
+    Ok([
+        encoded(&message!(ConsumerProtocolSubscription { topics }))?,
+        encoded(&message!(ConsumerProtocolAssignment { assigned_partitions }))?,
+    ])
+}
+
 pub(crate) async fn join(
     call: &Call,
     request: JoinGroupRequest,
 ) -> std::result::Result<JoinGroupResponse, Fatal> {
     let member = Member {
-        id: owned(&request.member_id),
-        instance: request.group_instance_id.as_ref().map(owned),
-        client: call.client[..call.client.floor_char_boundary(256)].to_owned(),
-        host: format!("/{}", call.address),
         session_ms: request.session_timeout_ms,
         rebalance_ms: if call.version == 0 {
             request.session_timeout_ms
@@ -45,7 +85,7 @@ pub(crate) async fn join(
             .iter()
             .map(|protocol| (owned(&protocol.name), Bytes::copy_from_slice(&protocol.metadata)))
             .collect(),
-        assignment: Bytes::new(),
+        ..member(call, &request.member_id, &request.group_instance_id)
     };
     let join = Join {
         member,
@@ -149,7 +189,7 @@ pub(crate) async fn leave(
 /// The groups that the role may see. A restore brings back offsets without the rows of their groups.
 async fn all(call: &Call) -> Result<BTreeMap<String, Group>> {
     let (caller, mut groups) =
-        (call.caller(), BTreeMap::from_iter(call.topics.groups(call.catalog.database).await?));
+        (call.observer(), BTreeMap::from_iter(call.topics.groups(call.catalog.database).await?));
     for topic in Vec::from_iter(call.all_tables(READ).into_iter().filter_map(|table| table.as_topic())) {
         for (name, ..) in offsets::of_topic(&mut *call.topics.reader(), &topic).await? {
             groups.entry(name).or_insert_with(|| Group::new(call.role));
@@ -160,7 +200,7 @@ async fn all(call: &Call) -> Result<BTreeMap<String, Group>> {
 }
 
 async fn find(call: &Call, name: &str) -> Result<Option<(State, Group)>> {
-    if let Some(found) = call.topics.describe_group(&call.caller(), name).await? {
+    if let Some(found) = call.topics.describe_group(&call.observer(), name).await? {
         return Ok(Some(found));
     }
     for topic in Vec::from_iter(call.all_tables(READ).into_iter().filter_map(|table| table.as_topic())) {
@@ -187,15 +227,15 @@ pub(crate) async fn describe(
         match found {
             Ok(Some((state, group))) => {
                 for member in &group.members {
-                    let member_metadata = member.subscription(&group.protocol).cloned().unwrap_or_default();
-                    call.charge(2 * (member_metadata.len() + member.assignment.len()) + 4_096)?;
+                    call.charge(described_bytes(member))?;
+                    let [member_metadata, member_assignment] = in_classic_form(call, &group, member)?;
                     described.members.push(message!(DescribedGroupMember {
                         member_id: text(&member.id),
                         group_instance_id: member.instance.as_ref().map(text),
                         client_id: text(&member.client),
                         client_host: text(&member.host),
                         member_metadata,
-                        member_assignment: member.assignment.clone(),
+                        member_assignment,
                     }));
                 }
                 (described.group_state, described.protocol_type, described.protocol_data) =
@@ -218,19 +258,20 @@ pub(crate) async fn list(
         filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
     call.brokers().await?;
-    let lists = call.topics.coordinates(call.catalog.database) && passes(&request.types_filter, "classic");
+    let lists = call.topics.coordinates(call.catalog.database);
+    let type_of = |group: &Group| if group.has_consumers { "consumer" } else { "classic" };
     let found = if lists { all(call).await } else { Ok(BTreeMap::new()) };
     let error_code = call.coordinator_code(&found);
-    let wanted = found
-        .into_iter()
-        .flatten()
-        .filter(|(_, group)| passes(&request.states_filter, State::of(group).name()));
+    let wanted = found.into_iter().flatten().filter(|(_, group)| {
+        passes(&request.states_filter, State::of(group).name())
+            && passes(&request.types_filter, type_of(group))
+    });
     let listed = |(name, group): (String, Group)| {
         message!(ListedGroup {
             group_id: text(name).into(),
             group_state: text(State::of(&group).name()),
+            group_type: text(type_of(&group)),
             protocol_type: text(group.kind),
-            group_type: text("classic")
         })
     };
     Ok(message!(ListGroupsResponse { error_code, groups: wanted.map(listed).collect() }))

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::api::Head;
 use crate::call::{Fatal, text};
 use crate::frame::{Frame, send};
-use crate::login::{Peer, SCRAM, Sasl, Step};
+use crate::login::{Peer, Sasl, Step};
 use crate::service::Service;
 
 /// How long a client may take for its login.
@@ -86,12 +86,12 @@ impl Service {
                     send(writer, &head.frame(&message!(SaslHandshakeResponse { error_code, mechanisms }))?)
                         .await?;
                     if !is_offered {
-                        return Err(format!("the SASL mechanism is not {SCRAM}, or PLAIN within TLS"));
+                        return Err(
+                            "the SASL mechanism is not SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN within TLS"
+                                .into(),
+                        );
                     }
-                    (sasl, is_bare) = (
-                        Some(if mechanism == *SCRAM { Sasl::Scram } else { Sasl::Plain }),
-                        head.version == 0,
-                    );
+                    (sasl, is_bare) = (Some(Sasl::of(&mechanism)), head.version == 0);
                     continue;
                 }
                 (Some(head), body) if head.key == ApiKey::SaslAuthenticate => {

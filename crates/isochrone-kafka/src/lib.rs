@@ -5,7 +5,9 @@
 //!     handshake    the requests of a login
 //!     login        who a client is
 //!     api          the calls and versions that are served, each handed to its module
-//!     produce, fetch, metadata, groups, offsets, transactions, admin, configs
+//!     produce, fetch, look_ups, metadata, groups, consumers, offsets, transactions
+//!     admin, configs, broker_settings, acls, inspection, reassignments
+//!     topology     replicas and racks
 //!     service      what the connections of a port share, and its background work
 //!
 //! Any node serves any partition, so a call is refused after a leader has moved only if it names the old
@@ -28,22 +30,29 @@ macro_rules! message {
     (@value $field:ident $value:expr) => { $value };
 }
 
+mod acls;
 mod admin;
 mod api;
+mod broker_settings;
 mod call;
 mod configs;
 mod connection;
+mod consumers;
 mod decode;
 mod fetch;
 mod frame;
 mod groups;
 mod handshake;
+mod inspection;
 mod login;
+mod look_ups;
 mod metadata;
 pub mod metrics;
 mod offsets;
 mod produce;
+mod reassignments;
 mod service;
+mod topology;
 mod transactions;
 
 pub use api::{API_VERSIONS, check_request};

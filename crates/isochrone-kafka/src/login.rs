@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use isochrone_auth::password::Verifier;
+use isochrone_auth::password::{Hash, Verifier};
 use isochrone_auth::scram::Exchange;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::grants::Kind;
@@ -14,7 +14,8 @@ use isochrone_net::{Origin, certs};
 use crate::call::Fatal;
 use crate::service::Service;
 
-pub(crate) const SCRAM: &str = "SCRAM-SHA-256";
+const SCRAM_256: &str = Hash::Sha256.mechanism();
+const SCRAM_512: &str = Hash::Sha512.mechanism();
 const PLAIN: &str = "PLAIN";
 
 /// Who is at the other end of a connection.
@@ -27,9 +28,20 @@ pub(crate) struct Peer {
 /// How far a SASL exchange has come.
 pub(crate) enum Sasl {
     Plain,
-    Scram,
+    Scram(Hash),
     /// With the role that the client has named, if that exists.
-    Challenged(Box<Exchange>, Option<u32>),
+    Challenged(Hash, Box<Exchange>, Option<u32>),
+}
+
+impl Sasl {
+    /// The beginning of a mechanism that is offered.
+    pub fn of(mechanism: &str) -> Sasl {
+        match mechanism {
+            SCRAM_256 => Sasl::Scram(Hash::Sha256),
+            SCRAM_512 => Sasl::Scram(Hash::Sha512),
+            _ => Sasl::Plain,
+        }
+    }
 }
 
 /// What follows a client's token.
@@ -45,7 +57,7 @@ fn failed(user: &str) -> Fatal {
 
 impl Peer {
     pub fn mechanisms(&self) -> &'static [&'static str] {
-        if self.tls.is_some() { &[SCRAM, PLAIN] } else { &[SCRAM] }
+        if self.tls.is_some() { &[SCRAM_256, SCRAM_512, PLAIN] } else { &[SCRAM_256, SCRAM_512] }
     }
 
     /// The role of a client that does not use SASL, and the name of the method.
@@ -84,10 +96,11 @@ impl Peer {
     pub async fn step(&self, service: &Service, sasl: Sasl, token: &[u8]) -> Result<(Step, Bytes), Fatal> {
         let malformed = || "malformed SASL message".to_owned();
         let token = str::from_utf8(token).map_err(|_| malformed())?;
-        let look_up = async |user: &str| {
+        let look_up = async |user: &str, hash: Hash| {
             let role = service.db.login_role(user).await.map_err(|error| error.message.to_string())?;
-            let verifier =
-                role.verifier.unwrap_or_else(|| Verifier::mock(&service.security.stable_secret(), user));
+            let verifier = if hash == Hash::Sha256 { role.verifier } else { role.verifier_sha512 };
+            let mock = || Verifier::mock_with(hash, &service.security.stable_secret(), user);
+            let verifier = verifier.unwrap_or_else(mock);
             Ok::<_, Fatal>((role.exists.then_some(role.oid), verifier))
         };
         match sasl {
@@ -95,7 +108,7 @@ impl Peer {
                 let [acts_as, user, password] = token.splitn(3, '\0').collect::<Vec<_>>()[..] else {
                     return Err(malformed());
                 };
-                let ((role, verifier), password) = (look_up(user).await?, password.to_owned());
+                let ((role, verifier), password) = (look_up(user, Hash::Sha256).await?, password.to_owned());
                 let check = async {
                     let _turn = service.hashing.acquire().await;
                     let is_right =
@@ -110,18 +123,19 @@ impl Peer {
                     .ok_or_else(|| failed(user))?;
                 Ok((Step::Proved(role, "password"), Bytes::new()))
             }
-            Sasl::Scram => {
-                let (role, verifier) = look_up(&Exchange::user(token).ok_or_else(malformed)?).await?;
+            Sasl::Scram(hash) => {
+                let (role, verifier) = look_up(&Exchange::user(token).ok_or_else(malformed)?, hash).await?;
                 let nonce = certs::secret().map_err(|error| error.to_string())?;
                 let exchange = Exchange::begin(token, verifier, &nonce).ok_or_else(malformed)?;
                 let challenge = Bytes::from(exchange.challenge.clone());
-                Ok((Step::Next(Sasl::Challenged(Box::new(exchange), role)), challenge))
+                Ok((Step::Next(Sasl::Challenged(hash, Box::new(exchange), role)), challenge))
             }
-            Sasl::Challenged(exchange, role) => {
+            Sasl::Challenged(hash, exchange, role) => {
                 let check = async { role.zip(exchange.finish(token)) };
                 let proved = service.security.throttle.attempt(self.address, check).await;
                 let (role, signature) = proved.ok_or_else(|| failed(&exchange.user))?;
-                Ok((Step::Proved(role, "scram-sha-256"), signature.into()))
+                let method = if hash == Hash::Sha256 { "scram-sha-256" } else { "scram-sha-512" };
+                Ok((Step::Proved(role, method), signature.into()))
             }
         }
     }

@@ -16,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::admin;
 use crate::call::{Call, Fatal, LEADER_NOT_AVAILABLE, SEE, TOPIC_AUTHORIZATION_FAILED, text, why};
+use crate::topology::{Replicas, Topology};
 
 /// Topics that one request creates. Its client asks again for the others.
 const CREATED_MAX: usize = 16;
@@ -31,20 +32,30 @@ fn cluster_id(call: &Call) -> StrBytes {
     text(format!("isochrone-{:016x}", call.topics.cluster_id()))
 }
 
-/// Zones decide where a partition's replicas are, so only the broker that serves it is named.
-fn partition((partition_index, leader): (i32, Option<Leader>)) -> MetadataResponsePartition {
-    let Some(Leader { epoch, broker }) = leader else {
-        // Without an epoch, because some clients would not take the old leader back under the same one.
-        let error_code = LEADER_NOT_AVAILABLE.0;
-        return message!(MetadataResponsePartition { partition_index, error_code, leader_id: BrokerId(-1) });
+/// The leader comes first among the replicas, where tools expect the preferred one.
+fn partition(
+    partition_index: i32,
+    leader: Option<Leader>,
+    replicas: Option<&Replicas>,
+) -> MetadataResponsePartition {
+    // Without a leader it has no epoch, because some clients would not take the old leader back under the same one.
+    let (leader_id, leader_epoch, error_code) = match leader {
+        Some(Leader { epoch, broker }) => (BrokerId(broker as i32), epoch, 0),
+        None => (BrokerId(-1), -1, LEADER_NOT_AVAILABLE.0),
     };
-    let leader_id = BrokerId(broker as i32);
+    let listed = |nodes: Option<&Vec<BrokerId>>| {
+        let mut nodes = nodes.cloned().unwrap_or_else(|| Vec::from_iter(leader.map(|_| leader_id)));
+        nodes.sort_by_key(|node| *node != leader_id);
+        nodes
+    };
     message!(MetadataResponsePartition {
         partition_index,
+        error_code,
         leader_id,
-        leader_epoch: epoch,
-        replica_nodes: vec![leader_id],
-        isr_nodes: vec![leader_id]
+        leader_epoch,
+        replica_nodes: listed(replicas.map(|replicas| &replicas.all)),
+        isr_nodes: listed(replicas.map(|replicas| &replicas.in_sync)),
+        offline_replicas: replicas.map(|replicas| replicas.offline.clone()).unwrap_or_default(),
     })
 }
 
@@ -54,11 +65,13 @@ type Found = std::result::Result<Arc<TableDescriptor>, Box<MetadataResponseTopic
 async fn describe(call: &Call, found: Vec<Found>) -> std::result::Result<MetadataResponse, Fatal> {
     let topics = Vec::from_iter(found.iter().flatten().filter_map(|table| table.as_topic()));
     call.charge(topics.iter().map(|topic| topic.partitions as usize * PARTITION_BYTES).sum())?;
-    let brokers = call.brokers().await?;
+    let (brokers, topology) = (call.brokers().await?, call.service.topology().await);
     let mut leaders = call.topics.leaders(&brokers, &topics).await.into_iter();
     let described = found.into_iter().map(|found| match found {
         Ok(table) => {
             let numbers = 0..table.topic.as_ref().map_or(0, |topic| topic.partitions);
+            let partition =
+                |(number, leader)| partition(number, leader, topology.replicas(table.table_id, number));
             message!(MetadataResponseTopic {
                 name: Some(text(&table.name).into()),
                 topic_id: call.id_of(&table),
@@ -67,7 +80,7 @@ async fn describe(call: &Call, found: Vec<Found>) -> std::result::Result<Metadat
         }
         Err(refusal) => *refusal,
     });
-    Ok(response(call, &brokers, described.collect()))
+    Ok(response(call, &brokers, &topology, described.collect()))
 }
 
 /// `created` counts the topics of the request.
@@ -77,7 +90,7 @@ async fn create(call: &Call, name: &str, created: &mut usize) -> Result<Arc<Tabl
         return Err(LEADER_NOT_AVAILABLE.into());
     }
     let made = admin::create(call, name, -1, &[], false).await;
-    let now = call.service.db.catalog().current().of(call.catalog.database);
+    let now = call.current_catalog();
     match (now.topic(name), made) {
         (Some(table), _) if now.allows_topic(call.role, table, SEE) => Ok(table.clone()),
         (_, Err(error)) if matches!(error.code(), Some(TOPIC_AUTHORIZATION_FAILED | Code::INVALID_TOPIC)) => {
@@ -104,7 +117,7 @@ pub(crate) async fn metadata(
         let mut found = call.table(name, asked.topic_id, SEE).cloned();
         if found.as_ref().is_err_and(|error| error.code() == Some(Code::UNKNOWN_TOPIC_OR_PARTITION)) {
             found = match isochrone_topics::check_name(name) {
-                Ok(()) if creates => create(call, name, &mut created).await,
+                Ok(()) if creates && !admin::is_internal(name) => create(call, name, &mut created).await,
                 checked => checked.and(found),
             };
         }
@@ -124,15 +137,21 @@ pub(crate) async fn metadata(
 }
 
 /// Any node takes the calls of a controller.
-fn response(call: &Call, brokers: &[Broker], topics: Vec<MetadataResponseTopic>) -> MetadataResponse {
+fn response(
+    call: &Call,
+    brokers: &[Broker],
+    topology: &Topology,
+    topics: Vec<MetadataResponseTopic>,
+) -> MetadataResponse {
     let broker = |broker: &Broker| {
         message!(MetadataResponseBroker {
             node_id: id(broker),
             host: text(&broker.host),
-            port: broker.port as i32
+            port: broker.port as i32,
+            rack: topology.rack(id(broker)).map(text),
         })
     };
-    let controller_id = id(&call.service.broker(0));
+    let controller_id = call.service.broker_id();
     message!(MetadataResponse {
         brokers: brokers.iter().map(broker).collect(),
         cluster_id: Some(cluster_id(call)),
@@ -148,15 +167,17 @@ pub(crate) async fn describe_cluster(
     if request.endpoint_type != 1 {
         return Ok(message!(DescribeClusterResponse { error_code: UNSUPPORTED_ENDPOINT_TYPE }));
     }
+    let topology = call.service.topology().await;
     let broker = |broker: &Broker| {
         message!(DescribeClusterBroker {
             broker_id: id(broker),
             host: text(&broker.host),
-            port: broker.port as i32
+            port: broker.port as i32,
+            rack: topology.rack(id(broker)).map(text),
         })
     };
     let (brokers, controller_id) =
-        (call.brokers().await?.iter().map(broker).collect(), id(&call.service.broker(0)));
+        (call.brokers().await?.iter().map(broker).collect(), call.service.broker_id());
     Ok(message!(DescribeClusterResponse { brokers, cluster_id: cluster_id(call), controller_id }))
 }
 

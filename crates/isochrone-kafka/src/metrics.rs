@@ -10,8 +10,6 @@ pub const ERRORS: &str = "isochrone_kafka_errors_total";
 pub const CONNECTIONS: &str = "isochrone_kafka_connections";
 /// Bytes of the batches that were fetched.
 pub const FETCHED_BYTES: &str = "isochrone_kafka_fetched_bytes_total";
-/// Records that a group has not committed, by group and topic. The coordinator sets it.
-pub const LAG: &str = "isochrone_kafka_consumer_lag";
 
 /// Tells the recorder what they mean.
 pub fn describe() {
@@ -24,8 +22,4 @@ pub fn describe() {
     metrics::describe_counter!(ERRORS, "refusals and failures in those answers, by Kafka's error code");
     metrics::describe_gauge!(CONNECTIONS, "connections of Kafka's clients to this node");
     metrics::describe_counter!(FETCHED_BYTES, "bytes of the batches that this node has sent to consumers");
-    metrics::describe_gauge!(
-        LAG,
-        "records that a group has not committed, by group and topic, at the coordinator"
-    );
 }

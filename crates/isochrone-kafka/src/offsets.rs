@@ -18,7 +18,7 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 
-use crate::call::{Call, Fatal, READ, owned, partition_id, text};
+use crate::call::{Call, Fatal, READ, SEE, owned, partition_id, text};
 use crate::groups::identity;
 
 const UNSTABLE_OFFSET_COMMIT: Code = Code(88);
@@ -35,7 +35,7 @@ fn checked(
         Err(Code::OFFSET_METADATA_TOO_LARGE.into())
     } else {
         let has_epoch = epoch >= 0 && call.service.db.store().has_version(version::LEADER_EPOCHS);
-        Ok((id, Offset { next, metadata, leader_epoch: has_epoch.then_some(epoch) }))
+        Ok((id, Offset { next, metadata, leader_epoch: has_epoch.then_some(epoch), idle: None }))
     }
 }
 
@@ -115,17 +115,18 @@ async fn read(
     asked: Option<Vec<(TopicName, Vec<i32>)>>,
     wants_stable: bool,
 ) -> Result<Found> {
-    call.topics.check_group(&call.caller(), group).await?;
+    call.topics.check_group(&call.observer(), group).await?;
     let unstable = if wants_stable {
         call.topics.unstable_offsets(call.catalog.database, group).await?
     } else {
         Default::default()
     };
     let (is_all, mut found) = (asked.is_none(), Vec::new());
+    let needed = if call.is_monitor() { SEE } else { READ };
     let all =
-        || call.all_tables(READ).into_iter().map(|table| (text(&table.name).into(), Vec::new())).collect();
+        || call.all_tables(needed).into_iter().map(|table| (text(&table.name).into(), Vec::new())).collect();
     for (name, mut numbers) in asked.unwrap_or_else(all) {
-        let topic = call.topic(&name, READ);
+        let topic = call.topic(&name, needed);
         let stored = match &topic {
             Ok(topic) => offsets::of_group(&mut *call.topics.reader(), topic, group).await?,
             Err(_) => Default::default(),
@@ -218,22 +219,24 @@ pub(crate) async fn delete(
     call: &Call,
     request: OffsetDeleteRequest,
 ) -> std::result::Result<OffsetDeleteResponse, Fatal> {
-    let (mut valid, mut topics) = (Vec::new(), Vec::new());
-    for asked in request.topics {
-        let topic = call.topic(&asked.name, READ);
+    let found = Vec::from_iter(request.topics.iter().map(|asked| call.topic(&asked.name, READ)));
+    let ids = request.topics.iter().zip(&found).flat_map(|(asked, topic)| {
+        asked.partitions.iter().filter_map(|of| partition_id(topic, of.partition_index).ok())
+    });
+    let (ids, known) = (Vec::from_iter(ids), Vec::from_iter(found.iter().flatten().cloned()));
+    let in_use = call.topics.delete_offsets(&call.caller(), &request.group_id, &known, &ids).await;
+    let Ok(in_use) = in_use else {
+        return Ok(message!(OffsetDeleteResponse { error_code: call.coordinator_code(&in_use) }));
+    };
+    let topic = |(asked, topic): (offset_delete_request::OffsetDeleteRequestTopic, Result<Topic>)| {
         let partitions = asked.partitions.iter().map(|of| {
-            let id = partition_id(&topic, of.partition_index).map(|id| valid.push(id));
-            message!(OffsetDeleteResponsePartition {
-                partition_index: of.partition_index,
-                error_code: call.coordinator_code(&id)
-            })
+            let deleted = partition_id(&topic, of.partition_index).and_then(|(id, _)| {
+                if in_use.contains(&id) { Err(Code::GROUP_SUBSCRIBED_TO_TOPIC.into()) } else { Ok(()) }
+            });
+            let error_code = call.coordinator_code(&deleted);
+            message!(OffsetDeleteResponsePartition { partition_index: of.partition_index, error_code })
         });
-        let partitions = partitions.collect();
-        topics.push(message!(OffsetDeleteResponseTopic { name: asked.name, partitions }));
-    }
-    let deleted = call.topics.delete_offsets(&call.caller(), &request.group_id, &valid).await;
-    Ok(message!(OffsetDeleteResponse {
-        error_code: call.coordinator_code(&deleted),
-        topics: if deleted.is_ok() { topics } else { Vec::new() }
-    }))
+        message!(OffsetDeleteResponseTopic { partitions: partitions.collect(), name: asked.name })
+    };
+    Ok(message!(OffsetDeleteResponse { topics: request.topics.into_iter().zip(found).map(topic).collect() }))
 }

@@ -1,9 +1,11 @@
 //! What the connections of a port share, and its background work.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
+use isochrone_base::sync::lock;
 use isochrone_catalog::CatalogSnapshot;
 use isochrone_catalog::roles::SUPERUSER;
 use isochrone_gateway::database::Database;
@@ -12,8 +14,12 @@ use isochrone_gateway::topics::AsTopic;
 use isochrone_kv::BoxFuture;
 use isochrone_net::Security;
 use isochrone_syntax::ast::Statement;
-use isochrone_topics::{Broker, Topics, offsets};
+use isochrone_topics::{Broker, Topic, Topics, offsets};
+use kafka_protocol::messages::BrokerId;
 use tokio::sync::Semaphore;
+
+use crate::consumers::Patterns;
+use crate::topology::Looks;
 
 /// Between two rounds of the background work, and before the first that has succeeded.
 const ROUND_EVERY: Duration = Duration::from_secs(5);
@@ -21,8 +27,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// So many rounds lie between two measurements of the groups' lag, and between two removals of unused ids.
 const LAG_ROUNDS: u64 = 3;
 const CLEANING_ROUNDS: u64 = 720;
-/// Pairs of a group and a topic that get a series of the metric.
-const LAG_SERIES_MAX: usize = 1_000;
+/// Pairs of a group and a topic that get a series of the metric. Those that lag most come first.
+const LAG_SERIES_MAX: usize = 10_000;
+/// Longest time between two sweeps for offsets that have expired.
+const EXPIRY_EVERY_MAX: Duration = Duration::from_secs(600);
 
 /// Runs statements in a session of a role in a database, both given by name.
 pub type Definitions = Box<
@@ -42,6 +50,8 @@ pub struct Service {
     pub(crate) definitions: Definitions,
     /// Passwords are hashed one at a time.
     pub(crate) hashing: Semaphore,
+    pub(crate) looks: Looks,
+    pub(crate) patterns: Patterns,
 }
 
 /// What the background work keeps between its rounds.
@@ -52,7 +62,6 @@ struct Rounds {
     announced: Option<u32>,
     has_warned: bool,
     coordinates: bool,
-    lags: BTreeMap<(String, String), i64>,
 }
 
 impl Service {
@@ -64,7 +73,8 @@ impl Service {
         security: Arc<Security>,
         definitions: Definitions,
     ) -> Arc<Service> {
-        Arc::new(Service { db, database, address, security, definitions, hashing: Semaphore::new(1) })
+        let (hashing, (looks, patterns)) = (Semaphore::new(1), Default::default());
+        Arc::new(Service { db, database, address, security, definitions, hashing, looks, patterns })
     }
 
     /// The present catalog of its database. An error says why nothing can be served.
@@ -89,8 +99,17 @@ impl Service {
         }
     }
 
-    /// Announces the port, and looks after the groups while this node coordinates them. It never ends.
+    pub(crate) fn broker_id(&self) -> BrokerId {
+        BrokerId(self.db.store().node().0 as i32)
+    }
+
+    /// The background work. It never ends.
     pub async fn run(&self) {
+        tokio::join!(biased; self.run_rounds(), self.watch_topology());
+    }
+
+    /// Announces the port, and looks after the groups while this node coordinates them.
+    async fn run_rounds(&self) {
         let mut rounds = Rounds::default();
         loop {
             if let Err(why) = self.round(&mut rounds).await {
@@ -119,9 +138,15 @@ impl Service {
                 topics.resume_groups(&Resources::of(&catalog).caller(SUPERUSER)).await?;
             }
             rounds.coordinates = coordinates;
-            if number.is_multiple_of(LAG_ROUNDS) {
-                let lags = if coordinates { lags(&catalog, &topics).await? } else { BTreeMap::new() };
-                export_lags(&mut rounds.lags, lags);
+            let all = || Vec::from_iter(catalog.topics().filter_map(|table| table.as_topic()));
+            if !coordinates || number.is_multiple_of(LAG_ROUNDS) {
+                let lags = if coordinates { lags(&all(), &topics).await? } else { Vec::new() };
+                *lock(&topics.lags) = lags;
+            }
+            let retention = self.db.policy().kafka_offsets_retention;
+            let rounds_apart = (retention / 4).min(EXPIRY_EVERY_MAX).as_secs() / ROUND_EVERY.as_secs();
+            if coordinates && !retention.is_zero() && number.is_multiple_of(rounds_apart.max(1)) {
+                topics.expire_offsets(database, &all(), retention).await?;
             }
             if coordinates && number.is_multiple_of(CLEANING_ROUNDS) {
                 topics.forget_transactions(database).await?;
@@ -133,31 +158,20 @@ impl Service {
 }
 
 /// By group and topic.
-async fn lags(
-    catalog: &CatalogSnapshot,
-    topics: &Topics,
-) -> isochrone_topics::Result<BTreeMap<(String, String), i64>> {
-    let mut lags = BTreeMap::new();
-    for topic in Vec::from_iter(catalog.topics().filter_map(|table| table.as_topic())) {
-        for (group, partition, offset) in offsets::of_topic(&mut *topics.reader(), &topic).await? {
-            let log = topics.partition(&topic, partition)?.log().await?;
-            *lags.entry((group, topic.name.clone())).or_default() +=
-                log.end - offset.next.clamp(log.start, log.end);
+async fn lags(all: &[Topic], topics: &Topics) -> isochrone_topics::Result<Vec<(String, String, i64)>> {
+    let mut lags = Vec::new();
+    for topic in all {
+        let (mut by_group, mut logs) = (BTreeMap::<String, i64>::new(), BTreeMap::new());
+        for (group, partition, offset) in offsets::of_topic(&mut *topics.reader(), topic).await? {
+            let log = match logs.entry(partition) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => new.insert(topics.partition(topic, partition)?.log().await?),
+            };
+            *by_group.entry(group).or_default() += log.end - offset.next.clamp(log.start, log.end);
         }
+        lags.extend(by_group.into_iter().map(|(group, lag)| (group, topic.name.clone(), lag)));
     }
+    lags.sort_by_key(|(.., lag)| std::cmp::Reverse(*lag));
+    lags.truncate(LAG_SERIES_MAX);
     Ok(lags)
-}
-
-/// A series cannot be removed, so one that is no longer measured becomes 0.
-fn export_lags(exported: &mut BTreeMap<(String, String), i64>, lags: BTreeMap<(String, String), i64>) {
-    exported.values_mut().for_each(|lag| *lag = 0);
-    for (names, lag) in lags {
-        if exported.len() < LAG_SERIES_MAX || exported.contains_key(&names) {
-            exported.insert(names, lag);
-        }
-    }
-    for ((group, topic), lag) in exported {
-        metrics::gauge!(crate::metrics::LAG, "group" => group.clone(), "topic" => topic.clone())
-            .set(*lag as f64);
-    }
 }

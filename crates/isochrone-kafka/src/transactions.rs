@@ -117,7 +117,7 @@ pub(crate) async fn list(
     request: ListTransactionsRequest,
 ) -> std::result::Result<ListTransactionsResponse, Fatal> {
     call.brokers().await?;
-    let (caller, now_ms) = (call.caller(), (call.service.db.store().now().micros() / 1_000) as i64);
+    let (caller, now_ms) = (call.observer(), (call.service.db.store().now().micros() / 1_000) as i64);
     let found = if call.topics.coordinates(caller.database) {
         call.topics.transactions(caller.database).await
     } else {
@@ -148,7 +148,7 @@ pub(crate) async fn describe(
     request: DescribeTransactionsRequest,
 ) -> std::result::Result<DescribeTransactionsResponse, Fatal> {
     use describe_transactions_response::{TopicData, TransactionState};
-    let (caller, tables, mut transaction_states) = (call.caller(), call.all_tables(SEE), Vec::new());
+    let (caller, tables, mut transaction_states) = (call.observer(), call.all_tables(SEE), Vec::new());
     let stored = call.topics.transactions(caller.database).await;
     let (failure, stored) =
         (call.coordinator_code(&stored), BTreeMap::from_iter(stored.into_iter().flatten()));

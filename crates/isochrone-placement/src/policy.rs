@@ -31,7 +31,7 @@ const PLACING: [&str; 3] = ["constraints", "lease_preferences", "voter_constrain
 /// commits in one shard take one log entry.
 const BYTES_MAX_FEW_NODES: u64 = 512 << 20;
 /// Names and defaults of the settings of the cluster.
-pub const CLUSTER_SETTINGS: [(&str, &str); 12] = [
+pub const CLUSTER_SETTINGS: [(&str, &str); 15] = [
     ("dead_after", "5min"),
     ("moves_per_node", "2"),
     ("snapshot_rate", "32MB"),
@@ -42,6 +42,9 @@ pub const CLUSTER_SETTINGS: [(&str, &str); 12] = [
     ("etcd_retention", "0s"),
     ("kafka_auto_create_topics", "1"),
     ("kafka_default_partitions", "1"),
+    ("kafka_offsets_retention", "0s"),
+    ("kafka_transaction_timeout_max", "1h"),
+    ("kafka_topic_defaults", ""),
     ("regroup_load", "50"),
     ("group_max_bytes", "1GB"),
 ];
@@ -538,6 +541,12 @@ pub struct Policy {
     pub kafka_auto_create_topics: bool,
     /// The partitions of a topic that such a client creates without a number.
     pub kafka_default_partitions: u32,
+    /// An offset of a group expires when it has been unused for so long; zero: never.
+    pub kafka_offsets_retention: Duration,
+    /// The longest timeout of a Kafka transaction.
+    pub kafka_transaction_timeout_max: Duration,
+    /// The settings that new topics begin with, as `name=value;..`.
+    pub kafka_topic_defaults: String,
     /// The system keys that follow a table or a database.
     pub(crate) homes: Homes,
     /// By first key; each ends at the next.
@@ -688,6 +697,14 @@ impl Policy {
             "etcd_retention" => self.etcd_retention = duration(value)?,
             "kafka_auto_create_topics" => self.kafka_auto_create_topics = count(value, 0, 1)? == 1,
             "kafka_default_partitions" => self.kafka_default_partitions = count(value, 1, 10_000)? as u32,
+            "kafka_offsets_retention" => self.kafka_offsets_retention = duration(value)?,
+            "kafka_transaction_timeout_max" => {
+                // A partition forgets a producer after a day.
+                let fits = |time: &Duration| (1..=12 * 3_600).contains(&time.as_secs());
+                self.kafka_transaction_timeout_max =
+                    Some(duration(value)?).filter(fits).ok_or("expected a time from 1s to 12h")?;
+            }
+            "kafka_topic_defaults" => value.clone_into(&mut self.kafka_topic_defaults),
             "split_load" => self.split_load = count(value, 0, 1_000_000_000)?,
             "regroup_load" => self.regroup_load = count(value, 0, 1_000_000_000)?,
             "group_max_bytes" => self.group_bytes_max = bytes(value)?,

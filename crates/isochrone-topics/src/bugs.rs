@@ -15,5 +15,7 @@ isochrone_base::bugs! {
     "late-replica-ends-the-log" [TP4] "a reader takes the end of a replica that is behind for the log's end";
     "offset-commit-ignores-generation" [TP5] "a member of an earlier generation may still commit offsets";
     "consume-does-not-take-turns" [TP5] "SQL moves a group's offsets without locking the group";
+    "partition-given-before-its-release" [TP7] "a member gets a partition that another is still giving up";
+    "stale-member-epoch-commits" [TP5] "a member may commit offsets under an epoch that it has left";
     "leader-epoch-stays" [TP6] "a partition gets another broker in the same leader epoch";
 }

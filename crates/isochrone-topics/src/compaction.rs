@@ -3,7 +3,7 @@
 //! A round notes the newest offset of each key in the part of the log that is new to it, and then rewrites all
 //! batches up to there. Aborted records go at once. A tombstone goes `delete.retention.ms` after the round that
 //! first kept it, and so does the marker of a transaction that has no records left. The last batch always stays,
-//! perhaps empty, so that readers reach the end of the log.
+//! perhaps empty, and so does the last one before an open transaction. So readers reach their end of the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -111,7 +111,8 @@ impl Round {
     }
 
     fn rewrite_batch(&mut self, page: &Page, entry: &Entry) -> Result<Option<Rewrite>> {
-        let (batch, is_last) = (&entry.batch, entry.batch.end_offset() == page.log.end);
+        let (batch, is_last) =
+            (&entry.batch, [page.log.end, page.log.stable()].contains(&entry.batch.end_offset()));
         let is_old = entry.cleaned_ms.is_some_and(|since| self.now_ms - since >= self.delete_retention_ms);
         let producer = batch.producer().filter(|_| batch.is_transactional()).map(|producer| producer.id);
         let (kept, has_tombstone, loses_tombstone);

@@ -49,6 +49,7 @@ codes! {
     REBALANCE_IN_PROGRESS = 27, "the group is rebalancing";
     GROUP_AUTHORIZATION_FAILED = 30, "the role may not use the group";
     INVALID_TIMESTAMP = 32, "a timestamp lies too far ahead";
+    UNSUPPORTED_VERSION = 35, "the cluster's version does not have this yet";
     INVALID_CONFIG = 40, "a setting is not valid";
     INVALID_REQUEST = 42, "the request is not valid";
     UNSUPPORTED_FOR_MESSAGE_FORMAT = 43, "the batch has a format before Kafka 0.11";
@@ -68,8 +69,13 @@ codes! {
     MEMBER_ID_REQUIRED = 79, "the member must join again with the id that it was given";
     GROUP_MAX_SIZE_REACHED = 81, "the group is too large";
     FENCED_INSTANCE_ID = 82, "another member has taken the instance id";
+    GROUP_SUBSCRIBED_TO_TOPIC = 86, "a member of the group subscribes to the topic";
     INVALID_RECORD = 87, "a record is not valid";
     PRODUCER_FENCED = 90, "a newer producer has the transactional id";
+    FENCED_MEMBER_EPOCH = 110, "the member has another epoch, and must join again";
+    UNRELEASED_INSTANCE_ID = 111, "another member still has the instance id";
+    UNSUPPORTED_ASSIGNOR = 112, "the assignors are uniform and range";
+    STALE_MEMBER_EPOCH = 113, "the member has another epoch";
 }
 
 impl Code {

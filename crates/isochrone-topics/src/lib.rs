@@ -17,6 +17,7 @@
 //!   TP4  A reader at `read_committed` gets no record of an open or aborted transaction, and misses none of a
 //!        committed one. A transaction's decision, markers and offsets commit together.
 //!   TP5  An offset is committed only by a member of the group's stored generation, or while it has no members.
+//!        Under the consumer protocol, each member has an epoch of its own instead.
 //!        SQL transactions that move a group's offsets take turns.
 //!   TP6  A leader epoch of a partition has one broker. The epoch never falls, and neither do those of the
 //!        batches from one to the next.
@@ -33,6 +34,7 @@ mod compaction;
 mod compression;
 mod cursor;
 mod error;
+mod expiry;
 pub mod groups;
 mod inbox;
 mod leaders;
@@ -51,7 +53,7 @@ pub use access::{Authority, Caller, Resource};
 pub use brokers::Broker;
 pub use cursor::Cursor;
 pub use error::{Code, Error, Result};
-pub use log::{Aborted, ChangePosition, Entry, Isolation, Leader, Log, Page, Read, Start};
+pub use log::{Aborted, ChangePosition, Entry, Isolation, Leader, Log, Page, ProducerSummary, Read, Start};
 pub use maintenance::Directory;
 pub use partition::{Appended, Partition, Producing};
 pub use service::Topics;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use isochrone_base::codec::Reader;
+use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::{Key, bank, keyspace, ordered};
 use isochrone_kv::{KvTxn, Lock};
 
 use crate::access::{Caller, Resource};
 use crate::error::{Code, Result};
 use crate::groups::{Group, Identity, check_name};
-use crate::rows::{self, GROUP, transact};
+use crate::rows::{self, GROUP, PENDING_OFFSETS, transact};
 use crate::service::Topics;
 use crate::stored::{Decoded, Stored};
 use crate::topic::Topic;
@@ -29,19 +29,48 @@ pub struct Offset {
     pub metadata: String,
     /// That of the last record read, if the client has named it. It needs cluster version 4.
     pub leader_epoch: Option<i32>,
+    /// Set while it is on its way to expire. It needs cluster version 4.
+    pub idle: Option<Idle>,
 }
 
-/// As a whole row, which ends before the epoch if there is none.
+/// When a sweep has first found an offset unused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Idle {
+    pub(crate) since_ms: i64,
+    /// That of its group, if that had no members.
+    pub(crate) generation: i32,
+}
+
+/// As a whole row, which ends before the epoch if there is none. An idle one has -1 there, and then its numbers as
+/// text: their bytes could make it look like a partial row.
 impl Stored for Offset {
     fn put(&self, out: &mut Vec<u8>) {
         self.next.put(out);
         self.metadata.put(out);
-        self.leader_epoch.iter().for_each(|epoch| epoch.put(out));
+        match self.idle {
+            None => self.leader_epoch.iter().for_each(|epoch| epoch.put(out)),
+            Some(Idle { since_ms, generation }) => {
+                (-1_i32, format!("{} {since_ms} {generation}", self.leader_epoch.unwrap_or(-1))).put(out)
+            }
+        }
     }
 
     fn take(r: &mut Reader) -> Decoded<Offset> {
         let (next, metadata) = Stored::take(r)?;
-        Ok(Offset { next, metadata, leader_epoch: (r.remaining() > 0).then(|| i32::take(r)).transpose()? })
+        let leader_epoch = (r.remaining() > 0).then(|| i32::take(r)).transpose()?;
+        if r.remaining() == 0 {
+            return Ok(Offset { next, metadata, leader_epoch, idle: None });
+        }
+        let text = String::take(r)?;
+        let marked = |[epoch, since_ms, generation]: [&str; 3]| {
+            let idle = Some(Idle { since_ms: since_ms.parse().ok()?, generation: generation.parse().ok()? });
+            Some(Offset { next, metadata, leader_epoch: Some(epoch.parse().ok()?).filter(|e| *e >= 0), idle })
+        };
+        Vec::from_iter(text.split(' '))
+            .try_into()
+            .ok()
+            .and_then(marked)
+            .ok_or(DecodeError::Invalid("idle offset"))
     }
 }
 
@@ -64,7 +93,7 @@ impl Stored for Pending {
         let has_epochs = r.remaining() > 0;
         for (id, (next, metadata)) in listed {
             let leader_epoch = if has_epochs { Stored::take(r)? } else { None };
-            all.insert(id, Offset { next, metadata, leader_epoch });
+            all.insert(id, Offset { next, metadata, leader_epoch, idle: None });
         }
         Ok(Pending(all))
     }
@@ -77,13 +106,22 @@ fn prefix(topic: u32, group: &str) -> Key {
 }
 
 /// Sets or deletes one. The transaction must have checked the group.
-pub fn put(
-    txn: &mut dyn KvTxn,
-    group: &str,
-    (topic, partition): PartitionId,
-    offset: Option<&Offset>,
-) -> Result<()> {
-    Ok(txn.put([&prefix(topic, group)[..], &partition.to_be_bytes()].concat(), offset.map(Offset::encode))?)
+pub fn put(txn: &mut dyn KvTxn, group: &str, partition: PartitionId, offset: Option<&Offset>) -> Result<()> {
+    Ok(txn.put(key(group, partition), offset.map(Offset::encode))?)
+}
+
+pub(crate) fn key(group: &str, (topic, partition): PartitionId) -> Key {
+    [&prefix(topic, group)[..], &partition.to_be_bytes()].concat()
+}
+
+/// Has a group an offset in one of these topics?
+pub async fn has_any(txn: &mut dyn KvTxn, topics: &[Topic], group: &str) -> Result<bool> {
+    for topic in topics {
+        if !of_group(txn, topic, group).await?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn partition_in(key: &[u8]) -> i32 {
@@ -133,6 +171,33 @@ pub(crate) async fn check_member(
     if group.is_assigned || is_trusted { Ok(()) } else { Err(Code::REBALANCE_IN_PROGRESS.into()) }
 }
 
+/// The prefix of the rows that hold a group's offsets in open transactions. The transactional id follows.
+pub(crate) fn pending_prefix(database: u32, group: &str) -> Key {
+    let mut key = rows::key(database, PENDING_OFFSETS, &[]);
+    ordered::put_bytes(&mut key, group.as_bytes());
+    key
+}
+
+/// Takes these partitions out of the open transactions, whose offsets are older than what is stored now.
+async fn forget_pending(
+    txn: &mut dyn KvTxn,
+    database: u32,
+    group: &str,
+    partitions: &[PartitionId],
+) -> Result<()> {
+    let prefix = pending_prefix(database, group);
+    for (id, seen) in rows::scan::<Pending>(txn, &prefix).await? {
+        let key = [&prefix[..], &id].concat();
+        if partitions.iter().any(|partition| seen.0.contains_key(partition))
+            && let Some(mut pending) = rows::get::<Pending>(txn, &key, Lock::None).await?
+        {
+            partitions.iter().for_each(|partition| _ = pending.0.remove(partition));
+            txn.put(key, Some(pending.encode()))?;
+        }
+    }
+    Ok(())
+}
+
 impl Topics {
     /// Stores offsets for a member of a group.
     pub async fn commit_offsets(
@@ -143,6 +208,8 @@ impl Topics {
     ) -> Result<()> {
         transact!(self, |txn| async {
             check_member(txn, caller, member, false).await?;
+            let partitions = Vec::from_iter(offsets.iter().map(|(partition, _)| *partition));
+            forget_pending(txn, caller.database, &member.group, &partitions).await?;
             offsets
                 .iter()
                 .try_for_each(|(partition, offset)| put(txn, &member.group, *partition, Some(offset)))
@@ -150,18 +217,36 @@ impl Topics {
         .map(drop)
     }
 
-    /// Deletes offsets of a group that has no members.
+    /// Deletes the offsets in these partitions, except in the topics that members of the group subscribe to.
+    /// Returns the ids of those topics.
     pub async fn delete_offsets(
         &self,
         caller: &Caller,
-        group: &str,
+        name: &str,
+        topics: &[Topic],
         partitions: &[PartitionId],
-    ) -> Result<()> {
+    ) -> Result<Vec<u32>> {
         transact!(self, |txn| async {
-            self.take_group(txn, caller, group).await?;
-            partitions.iter().try_for_each(|partition| put(txn, group, *partition, None))
+            let key = rows::key(caller.database, GROUP, check_name(name)?.as_bytes());
+            // The lock waits for SQL that consumes.
+            let stored = txn.get_newest(&key, Lock::Exclusive).await?.map(Group::decode).transpose()?;
+            caller.admit(Resource::Group, name, stored.as_ref().map(|group| group.owner))?;
+            // A restore leaves offsets without a row.
+            if stored.is_none() && !has_any(txn, topics, name).await? {
+                return Err(Code::GROUP_ID_NOT_FOUND.into());
+            }
+            txn.put(key, stored.as_ref().map(Group::encode))?;
+            let group = stored.unwrap_or_default();
+            if !group.members.is_empty() && !group.is_of_consumers() {
+                return Err(Code::NON_EMPTY_GROUP.into());
+            }
+            let in_use =
+                Vec::from_iter(topics.iter().filter(|topic| group.may_read(topic)).map(|topic| topic.id));
+            let unused = Vec::from_iter(partitions.iter().copied().filter(|(id, _)| !in_use.contains(id)));
+            forget_pending(txn, caller.database, name, &unused).await?;
+            unused.into_iter().try_for_each(|partition| put(txn, name, partition, None)).map(|()| in_use)
         })
-        .map(drop)
+        .map(|(in_use, _)| in_use)
     }
 
     /// Takes a group that has no members for a transaction, which may then read and [`put`] its offsets. Others
@@ -192,14 +277,16 @@ impl Topics {
 mod tests {
     use super::*;
 
+    const IDLE: Option<Idle> = Some(Idle { since_ms: 1_800_000_000_000, generation: -1 });
+
     #[test]
     fn no_offset_is_taken_for_a_partial_row() {
         let key = prefix(keyspace::FIRST_USER_TABLE, "group");
         let epochs = (-300..300).chain([i32::MIN, -8_192, -16_384, i32::MAX]).map(Some).chain([None]);
         let texts = (0..=0xff).map(char::from).flat_map(|c| [1, 2, 255].map(|n| c.to_string().repeat(n)));
         for metadata in texts.chain([String::new()]) {
-            for leader_epoch in epochs.clone() {
-                let offset = Offset { next: 1, metadata: metadata.clone(), leader_epoch };
+            for (leader_epoch, idle) in epochs.clone().flat_map(|epoch| [(epoch, None), (epoch, IDLE)]) {
+                let offset = Offset { next: 1, metadata: metadata.clone(), leader_epoch, idle };
                 assert!(!isochrone_base::row::is_partial(&key, &offset.encode()), "{offset:?}");
             }
         }
@@ -207,12 +294,14 @@ mod tests {
 
     #[test]
     fn offsets_without_a_leader_epoch_have_the_bytes_of_version_3() {
-        let offset = |leader_epoch| Offset { next: 1, metadata: "m".into(), leader_epoch };
+        let offset = |leader_epoch| Offset { next: 1, metadata: "m".into(), leader_epoch, idle: None };
         let pending = |epoch| Pending([((7, 0), offset(None)), ((7, 1), offset(epoch))].into());
         assert_eq!(offset(None).encode()[..], [2, 1, b'm']);
         assert_eq!(pending(None).encode()[..], [2, 7, 0, 2, 1, b'm', 7, 2, 2, 1, b'm']);
         for epoch in [None, Some(0), Some(9)] {
             assert_eq!(Offset::decode(offset(epoch).encode()).unwrap(), offset(epoch));
+            let idle = Offset { idle: IDLE, ..offset(epoch) };
+            assert_eq!(Offset::decode(idle.encode()).unwrap(), idle);
             assert_eq!(Pending::decode(pending(epoch).encode()).unwrap(), pending(epoch));
         }
     }

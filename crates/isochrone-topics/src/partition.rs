@@ -14,8 +14,8 @@ use tokio::task::JoinHandle;
 use crate::batch::Batch;
 use crate::error::{Code, Error, Result};
 use crate::log::{
-    self, Answer, ChangePosition, Isolation, Item, Log, LogMachine, PRODUCER_KEPT_MS, Page, Read, Request,
-    Start, millis,
+    self, Answer, ChangePosition, Isolation, Item, Log, LogMachine, PRODUCER_KEPT_MS, Page, ProducerSummary,
+    Read, Request, Start, millis,
 };
 use crate::metrics;
 use crate::stored::Stored;
@@ -252,11 +252,20 @@ impl Partition {
     }
 
     /// Waits until a read may give more than this page.
-    pub async fn changed_since(&self, page: &Page) {
-        if self.sequence.rows_here().is_some() {
-            return self.sequence.entry_after(page.head).await;
+    pub fn changed_since(self: &Arc<Self>, page: &Page) -> impl Future<Output = ()> + Send + use<> {
+        let (this, head) = (self.clone(), page.head);
+        async move {
+            if this.sequence.rows_here().is_some() {
+                return this.sequence.entry_after(head).await;
+            }
+            let _failed_or_changed = this.read_with(STATE, Consistency::After(head)).await;
         }
-        let _failed_or_changed = self.read_with(STATE, Consistency::After(page.head)).await;
+    }
+
+    /// The first so many producers that it remembers. `None`: this node has no current replica.
+    pub async fn producers(&self, count_max: usize) -> Result<Option<Vec<ProducerSummary>>> {
+        let rows = self.sequence.rows(Consistency::Linearizable).await?;
+        Ok(rows.map(|rows| log::producers(&*rows, count_max)).transpose()?)
     }
 
     /// The offset and the timestamp of the first record whose timestamp is at least this one.

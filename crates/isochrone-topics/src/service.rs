@@ -11,6 +11,7 @@ use isochrone_kv::sequence::{Handler, Sequences};
 use isochrone_kv::{BoxFuture, KvStore};
 
 use crate::error::Result;
+use crate::log::Log;
 use crate::partition::Partition;
 use crate::topic::Topic;
 
@@ -26,13 +27,15 @@ pub struct Topics {
     numbers: AtomicU64,
     pub(crate) brokers: crate::brokers::Cache,
     pub(crate) groups: crate::groups::Loaded,
+    /// The records that groups have not committed, by group and topic. A coordinator measures them.
+    pub lags: Mutex<Vec<(String, String, i64)>>,
 }
 
 impl Topics {
     /// It starts no task; see [`Topics::background_tasks`]. `None`: the store has no sequences.
     pub fn new(store: Arc<dyn KvStore>, env: Env) -> Option<Arc<Topics>> {
-        let (open, numbers, brokers, groups) = Default::default();
-        let topics = Arc::new(Topics { store, env, open, numbers, brokers, groups });
+        let (open, numbers, brokers, groups, lags) = Default::default();
+        let topics = Arc::new(Topics { store, env, open, numbers, brokers, groups, lags });
         topics.store.sequences()?.set_handler(&[keyspace::TABLE], Arc::<Topics>::downgrade(&topics));
         Some(topics)
     }
@@ -53,6 +56,11 @@ impl Topics {
     /// A partition of a topic, if it has one of this number.
     pub fn partition(&self, topic: &Topic, partition: i32) -> Result<Arc<Partition>> {
         topic.key(partition).map(|key| self.partition_at(&key))
+    }
+
+    /// The state of a partition in this node's replica, if it has one. No other node is asked.
+    pub fn log_here(&self, topic: &Topic, partition: i32) -> Option<Log> {
+        Log::of(&*self.sequences().rows(&topic.key(partition).ok()?)?).ok()
     }
 
     pub(crate) fn partition_at(&self, key: &[u8]) -> Arc<Partition> {

@@ -1,5 +1,7 @@
 //! The encoding of rows and requests: fields in their order, as varints and byte strings.
 
+use std::collections::BTreeSet;
+
 use isochrone_base::changes::{ChangeKind, Position};
 use isochrone_base::codec::{DecodeError, Reader, put_bytes, put_u64};
 use isochrone_base::{Bytes, Timestamp};
@@ -23,16 +25,16 @@ pub(crate) trait Stored: Sized {
     }
 }
 
-/// Stores a struct as these fields.
+/// Stores a struct as these fields. Those behind a semicolon are not stored, and get their defaults.
 macro_rules! stored_struct {
-    ($name:ident { $($field:ident),* $(,)? }) => {
+    ($name:ident { $($field:ident),* $(,)? $(; $($other:ident),*)? }) => {
         impl $crate::stored::Stored for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 $($crate::stored::Stored::put(&self.$field, out);)*
             }
 
             fn take(r: &mut isochrone_base::codec::Reader) -> $crate::stored::Decoded<Self> {
-                Ok($name { $($field: $crate::stored::Stored::take(r)?),* })
+                Ok($name { $($field: $crate::stored::Stored::take(r)?,)* $($($other: Default::default()),*)? })
             }
         }
     };
@@ -177,6 +179,17 @@ impl<T: Stored> Stored for Vec<T> {
     }
 }
 
+impl<T: Stored + Ord> Stored for BTreeSet<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.len() as u64);
+        self.iter().for_each(|item| item.put(out));
+    }
+
+    fn take(r: &mut Reader) -> Decoded<Self> {
+        Vec::take(r).map(BTreeSet::from_iter)
+    }
+}
+
 impl<A: Stored, B: Stored> Stored for (A, B) {
     fn put(&self, out: &mut Vec<u8>) {
         self.0.put(out);
@@ -199,5 +212,40 @@ impl<T: Stored, E: Stored> Stored for Result<T, E> {
 
     fn take(r: &mut Reader) -> Decoded<Self> {
         Ok(if bool::take(r)? { Ok(T::take(r)?) } else { Err(E::take(r)?) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::groups::{Consumer, Group, Member, Subscription};
+    use crate::offsets::{Idle, Offset};
+
+    /// What can be read of the damaged bytes of a row is a value that can be stored again.
+    fn check<T: Stored + PartialEq + std::fmt::Debug>(row: &T, damage: &[(usize, u8)], cut: usize) {
+        let mut bytes = row.encode().to_vec();
+        assert_eq!(&T::decode(bytes.clone().into()).unwrap(), row);
+        let length = bytes.len();
+        damage.iter().for_each(|(at, byte)| bytes[at % length] = *byte);
+        bytes.truncate(cut);
+        if let Ok(read) = T::decode(bytes.into()) {
+            assert_eq!(T::decode(read.encode()).unwrap(), read);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_damaged_row_is_refused_or_can_be_read(damage in vec(any::<(usize, u8)>(), 0..4), cut in 0..150_usize) {
+            let subscription = Subscription { topics: vec!["t".into()], pattern: Some("t.*".into()) };
+            let mut consumer = Consumer::default();
+            (consumer.subscription, consumer.assigned, consumer.target) = (subscription, [(7, 0)].into(), [(7, 1)].into());
+            let members = vec![Member { id: "m".into(), consumer, ..Member::default() }; 2];
+            check(&Group { members, has_consumers: true, ..Group::default() }, &damage, cut);
+            let idle = Some(Idle { since_ms: 1_800_000_000_000, generation: 3 });
+            check(&Offset { next: 1, metadata: "m".into(), leader_epoch: Some(2), idle }, &damage, cut);
+        }
     }
 }

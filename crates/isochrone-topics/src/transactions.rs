@@ -5,10 +5,11 @@
 //! A call is answered when the partitions have taken these in. Those partitions also watch the timeout.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use isochrone_base::{Key, Timestamp, keyspace, ordered};
+use isochrone_base::{Key, Timestamp, keyspace, version};
 use isochrone_kv::{KvTxn, Lock};
 
 use crate::access::{Caller, Resource};
@@ -18,12 +19,12 @@ use crate::groups::{Identity, check_name};
 use crate::inbox::Letter;
 use crate::log::{OpenTransaction, millis};
 use crate::offsets::{self, Offset, PartitionId, Pending};
-use crate::rows::{self, PENDING_OFFSETS, TRANSACTION, transact};
+use crate::rows::{self, TRANSACTION, transact};
 use crate::service::Topics;
 use crate::stored::{Stored, stored_struct};
 
-/// Longest timeout of a transaction.
-const TIMEOUT_MS_MAX: i32 = 900_000;
+/// The longest timeout of a transaction that every node of cluster version 3 accepts.
+const TIMEOUT_MAX_BEFORE_4: Duration = Duration::from_secs(900);
 /// Partitions, groups, and offsets of one group, that a transaction may have.
 const PARTS_MAX: usize = 10_000;
 /// A transactional id that was not used for so long is forgotten.
@@ -80,9 +81,7 @@ pub struct Session<'a> {
 }
 
 fn pending_key(database: u32, group: &str, id: &str) -> Key {
-    let mut key = rows::key(database, PENDING_OFFSETS, &[]);
-    ordered::put_bytes(&mut key, group.as_bytes());
-    [&key, id.as_bytes()].concat()
+    [&offsets::pending_prefix(database, group), id.as_bytes()].concat()
 }
 
 fn partition_key((topic, partition): PartitionId) -> Key {
@@ -216,6 +215,20 @@ impl Topics {
         Ok(())
     }
 
+    fn check_timeout(&self, timeout_ms: i32) -> Result<()> {
+        let placement = self.store.placement().filter(|_| self.store.has_version(version::TOPIC_SETTINGS));
+        let longest = match placement.map(|placement| placement.known_policy()) {
+            Some(Some(policy)) => policy.kafka_transaction_timeout_max,
+            // A refusal is fatal for a client, so it must not come from a node that has only just started.
+            Some(None) if timeout_ms > TIMEOUT_MAX_BEFORE_4.as_millis() as i32 => {
+                return Err(Code::COORDINATOR_NOT_AVAILABLE.into());
+            }
+            _ => TIMEOUT_MAX_BEFORE_4,
+        };
+        let fits = (1..=longest.as_millis() as i32).contains(&timeout_ms);
+        if fits { Ok(()) } else { Err(Code::INVALID_TRANSACTION_TIMEOUT.into()) }
+    }
+
     /// Gives a transactional id to a producer. That fences the last one, and aborts its open transaction.
     /// `known`: the producer is that last one, and asks for a new epoch.
     pub async fn init_producer(
@@ -225,9 +238,7 @@ impl Topics {
         timeout_ms: i32,
         known: Option<Producer>,
     ) -> Result<Producer> {
-        if !(1..=TIMEOUT_MS_MAX).contains(&timeout_ms) {
-            return Err(Code::INVALID_TRANSACTION_TIMEOUT.into());
-        }
+        self.check_timeout(timeout_ms)?;
         let (row, committed) = transact!(self, |txn| async {
             let mut locked = Locked::new(self, txn, caller.database, id).await?;
             locked.admit(caller)?;
@@ -292,7 +303,12 @@ impl Topics {
                 return Err(Code::INVALID_TXN_STATE.into());
             }
             locked.add_group(&member.group)?;
-            offsets::check_member(locked.txn, session.caller, member, true).await?;
+            let checked = offsets::check_member(locked.txn, session.caller, member, true).await;
+            // Producers know only the classic protocol's error.
+            checked.map_err(|error| match error.code() {
+                Some(Code::STALE_MEMBER_EPOCH) => Code::ILLEGAL_GENERATION.into(),
+                _ => error,
+            })?;
             let key = pending_key(session.caller.database, &member.group, session.id);
             let mut all: Pending = rows::get(locked.txn, &key, Lock::None).await?.unwrap_or_default();
             all.0.extend(offsets.iter().cloned());

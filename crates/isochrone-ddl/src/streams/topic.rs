@@ -8,7 +8,9 @@ use isochrone_catalog::grants::{Kind, bits};
 use isochrone_catalog::publication::flag;
 use isochrone_catalog::roles::{DATABASE_OWNER, PUBLIC};
 use isochrone_catalog::topics::{COLUMNS, SCHEMA};
-use isochrone_kv::topic_config::{Config, PARTITIONS_MAX};
+use isochrone_kv::topic_config::{
+    BATCH_BYTES_MAX_BEFORE_4, Config, InvalidConfig, PARTITIONS_MAX, Setting, parse_defaults,
+};
 use isochrone_syntax::ast::{CreateSchema, CreateTopic, ObjectChange, Parameter, RelationAction};
 use isochrone_types::output::Notice;
 use isochrone_types::{Error, SqlState};
@@ -28,8 +30,18 @@ pub(crate) fn refuse(table: &TableDescriptor) -> Result<(), Error> {
         .map_or(Ok(()), |_| Err(error().with_detail("This operation is not supported for topics.")))
 }
 
+fn invalid(InvalidConfig(why): InvalidConfig) -> Error {
+    Error::invalid_parameter(why)
+}
+
+/// What the cluster gives a new topic, and one whose setting is reset.
+fn defaults(ctx: &DdlContext<'_>) -> Result<Vec<(String, String)>, Error> {
+    parse_defaults(&ctx.db.policy().kafka_topic_defaults).map_err(invalid)
+}
+
 /// SET, or with `reset` RESET. `is_new`: the topic is being made.
 fn configure(
+    ctx: &mut DdlContext<'_>,
     topic: &mut TopicDescriptor,
     settings: &[Parameter],
     reset: bool,
@@ -54,12 +66,12 @@ fn configure(
                 let least = if is_new { 1 } else { topic.partitions };
                 let partitions =
                     value.parse().ok().filter(|number| (least..=PARTITIONS_MAX).contains(number));
-                let invalid = || {
+                let refusal = || {
                     format!(
                         "invalid value \"{value}\" for \"partitions\": expected {least} to {PARTITIONS_MAX}"
                     )
                 };
-                topic.partitions = partitions.ok_or_else(|| Error::invalid_parameter(invalid()))?;
+                topic.partitions = partitions.ok_or_else(|| Error::invalid_parameter(refusal()))?;
             }
             ("schema", Some(value)) if topic.source.is_some() => topic.has_schema = flag(&name, value)?,
             ("schema", _) => {
@@ -67,12 +79,27 @@ fn configure(
             }
             ("partitions", None) => return Err(Error::invalid_parameter("\"partitions\" cannot be reset")),
             _ => {
+                if let Some(value) = value {
+                    let setting = Setting::named(&name).map_err(invalid)?;
+                    setting.check(value).map_err(invalid)?;
+                    if !setting.has_effect {
+                        ctx.notice("00000", format!("\"{name}\" is kept and shown, but has no effect"));
+                    }
+                }
                 topic.settings.retain(|(other, _)| *other != name);
-                topic.settings.extend(value.clone().map(|value| (name, value)));
+                match value {
+                    Some(value) => topic.settings.push((name, value.clone())),
+                    None => {
+                        topic.settings.extend(defaults(ctx)?.into_iter().filter(|(other, _)| *other == name))
+                    }
+                }
             }
         }
     }
-    topic.config = Config::parse(&topic.settings).map_err(|why| Error::invalid_parameter(why.0))?;
+    topic.config = Config::parse(&topic.settings).map_err(invalid)?;
+    if topic.config.batch_bytes_max > BATCH_BYTES_MAX_BEFORE_4 {
+        ctx.require_version(version::TOPIC_SETTINGS, "a max.message.bytes above 8 MiB")?;
+    }
     Ok(())
 }
 
@@ -134,10 +161,10 @@ pub(crate) async fn create(ctx: &mut DdlContext<'_>, statement: &CreateTopic) ->
         created_ms: (ctx.store().now().micros() / 1_000) as i64,
         source: source.map(|table| table.oid),
         has_schema: false,
-        settings: Vec::new(),
-        config: Config::parse(&[]).map_err(|why| Error::invalid_parameter(why.0))?,
+        settings: defaults(ctx)?,
+        config: Config::parse(&[]).map_err(invalid)?,
     };
-    configure(&mut topic, &statement.settings, false, true)?;
+    configure(ctx, &mut topic, &statement.settings, false, true)?;
     let (oid, table_id) = (ctx.db.new_oid().await?, ctx.db.new_table_id().await?);
     ctx.state.made.insert(oid);
     ctx.state.on_commit.extend(topic.source.map(|_| Action::FollowTable(oid)));
@@ -180,7 +207,7 @@ pub(crate) async fn alter(
                 if change.parameters.iter().all(|setting| setting.namespace.is_none()) =>
             {
                 let mut topic = topic.clone();
-                configure(&mut topic, &change.parameters, change.reset, false)?;
+                configure(ctx, &mut topic, &change.parameters, change.reset, false)?;
                 write(ctx, TableDescriptor::clone(&table), topic)?;
             }
             _ => refuse(&table)?,

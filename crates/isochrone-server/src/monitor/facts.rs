@@ -42,6 +42,8 @@ pub(crate) struct NodeFacts {
     pub certificates: Vec<(&'static str, i64)>,
     pub is_compaction_behind: bool,
     pub latencies: Latencies,
+    /// By consumer group and topic.
+    pub consumer_lags: Vec<(String, String, i64)>,
     /// Its own report of links and vitals, and those that it has received lately.
     pub reports: Vec<Report>,
 }
@@ -90,6 +92,12 @@ impl Monitor {
             latencies: self
                 .database()
                 .map(|database| database.sessions().statement_latencies())
+                .unwrap_or_default(),
+            consumer_lags: self
+                .database()
+                .and_then(|frontend| {
+                    Some(isochrone_base::sync::lock(&frontend.database().topics().ok()?.lags).clone())
+                })
                 .unwrap_or_default(),
             ..NodeFacts::default()
         };

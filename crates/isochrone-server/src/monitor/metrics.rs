@@ -29,9 +29,12 @@ fn only(value: f64) -> Option<Series> {
     Some((String::new(), value))
 }
 
+fn escaped(text: &str) -> String {
+    text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
+}
+
 fn labelled(label: &str, text: &str, value: f64) -> Series {
-    let text = text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-    (format!("{{{label}=\"{text}\"}}"), value)
+    (format!("{{{label}=\"{}\"}}", escaped(text)), value)
 }
 
 fn seconds(moment: Option<Timestamp>) -> Option<Series> {
@@ -65,6 +68,13 @@ impl Page {
             "isochrone_node_serving",
             "1 while this node serves clients",
             only(f64::from(u8::from(serves))),
+        );
+        self.gauge(
+            "isochrone_kafka_consumer_lag",
+            "records that a group has not committed, by group and topic, at the coordinator",
+            node.consumer_lags.iter().map(|(group, topic, lag)| {
+                (format!("{{group=\"{}\",topic=\"{}\"}}", escaped(group), escaped(topic)), *lag as f64)
+            }),
         );
         self.histogram("isochrone_sql_statement_seconds", "the duration of statements", &node.latencies);
         let [free, size] = [node.disk.map(|d| d.0), node.disk.map(|d| d.1)].map(|bytes| only(bytes? as f64));

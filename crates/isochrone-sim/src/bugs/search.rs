@@ -99,9 +99,11 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("inbox-in-key-order", Scenario::Topics),
     ("leader-epoch-stays", Scenario::Topics),
     ("offset-commit-ignores-generation", Scenario::Topics),
+    ("partition-given-before-its-release", Scenario::Topics),
     ("repeated-produce-appended-again", Scenario::Topics),
     ("sequence-gap-accepted", Scenario::Topics),
     ("stable-offset-ignored", Scenario::Topics),
+    ("stale-member-epoch-commits", Scenario::Topics),
 ];
 
 /// The scenario that shows a bug, if it has one.

@@ -3,6 +3,10 @@
 //!
 //!     Empty ──▶ Preparing: members join again ──▶ Completing: the leader assigns ──▶ Stable
 //!                   ▲──────────── a member comes, changes, leaves or is silent ────────────┘
+//!
+//! That is the classic protocol. A group without members can change to the consumer protocol, and back.
+
+mod consumers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +14,7 @@ use std::time::Duration;
 use isochrone_base::Bytes;
 use tokio::sync::oneshot;
 
+pub use self::consumers::{Heard, Heartbeat, Resolve};
 use super::row::{Group, Identity, Member};
 use crate::error::{Code, Result};
 use crate::rows::NAME_BYTES_MAX;
@@ -65,13 +70,17 @@ pub enum State {
     Completing,
     /// Every member has its assignment.
     Stable,
+    /// Under the consumer protocol, some members are on the way to their targets.
+    Reconciling,
 }
 
 impl State {
     /// That of a stored group. A rebalance is stored only when all members have joined.
     pub fn of(group: &Group) -> State {
+        let is_reconciled = |member: &Member| member.consumer.is_reconciled(group.generation);
         match group.is_assigned {
             _ if group.members.is_empty() => State::Empty,
+            _ if group.has_consumers && !group.members.iter().all(is_reconciled) => State::Reconciling,
             true => State::Stable,
             false => State::Completing,
         }
@@ -79,7 +88,7 @@ impl State {
 
     /// Kafka's name for it.
     pub fn name(self) -> &'static str {
-        ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable"][self as usize]
+        ["Empty", "PreparingRebalance", "CompletingRebalance", "Stable", "Reconciling"][self as usize]
     }
 }
 
@@ -88,6 +97,7 @@ pub(super) enum Call {
     Sync(Identity, Vec<(String, Bytes)>, Reply<Bytes>),
     Heartbeat(Identity, Reply<()>),
     Leave(Identity, Reply<()>),
+    Consume(Box<Heartbeat>, Reply<Heard>),
     Describe(Reply<Option<(State, Group)>>),
 }
 
@@ -101,6 +111,8 @@ pub(super) struct Membership {
     sessions: BTreeMap<String, Duration>,
     joining: BTreeMap<String, Reply<Joined>>,
     syncing: BTreeMap<String, Reply<Bytes>>,
+    /// Until when each consumer may take to give up partitions.
+    revocations: BTreeMap<String, Duration>,
     has_changed: bool,
     /// They wait until the change is stored.
     replies: Vec<Box<dyn FnOnce() + Send>>,
@@ -119,8 +131,9 @@ impl Membership {
         let (exists, group) = (stored.is_some(), stored.unwrap_or_default());
         let sessions =
             group.members.iter().map(|member| (member.id.clone(), now + millis(member.session_ms))).collect();
-        let (step, joining, syncing, has_changed, replies) = Default::default();
-        let state = State::of(&group);
+        let (step, joining, syncing, revocations, has_changed, replies) = Default::default();
+        // The steps of a rebalance are those of the classic protocol.
+        let state = if group.has_consumers { State::Empty } else { State::of(&group) };
         let mut this = Membership {
             group,
             exists,
@@ -129,12 +142,14 @@ impl Membership {
             sessions,
             joining,
             syncing,
+            revocations,
             has_changed,
             replies,
             next_number: random,
             now,
         };
         this.enter(state);
+        this.await_revocations();
         this
     }
 
@@ -171,7 +186,7 @@ impl Membership {
     /// `admitted` is what [`crate::Caller::admit`] has said.
     pub fn handle(&mut self, admitted: Result<u32>, call: Call, now: Duration) {
         self.now = now;
-        if let (Ok(owner), Call::Join(..)) = (&admitted, &call) {
+        if let (Ok(owner), Call::Join(..) | Call::Consume(..)) = (&admitted, &call) {
             self.group.owner = *owner;
         }
         let allowed = admitted.map(drop);
@@ -199,8 +214,13 @@ impl Membership {
                 let answer = allowed.and_then(|()| self.leave(&member));
                 self.reply(reply, answer);
             }
+            Call::Consume(heartbeat, reply) => {
+                let answer = allowed.and_then(|()| self.hear_consumer(*heartbeat));
+                self.reply(reply, answer);
+            }
             Call::Describe(reply) => {
-                let answer = allowed.map(|()| self.exists.then(|| (self.state, self.group.clone())));
+                let state = if self.group.has_consumers { State::of(&self.group) } else { self.state };
+                let answer = allowed.map(|()| self.exists.then(|| (state, self.group.clone())));
                 self.reply(reply, answer);
             }
         }
@@ -270,8 +290,17 @@ impl Membership {
         }
     }
 
+    fn new_member_id(&mut self, member: &Member) -> String {
+        self.next_number = self.next_number.wrapping_add(1);
+        let name = member.instance.as_ref().unwrap_or(&member.client);
+        format!("{}-{:016x}", &name[..name.floor_char_boundary(128)], self.next_number)
+    }
+
     /// An answer without a generation waits for the next one, if it is for a member.
     fn join(&mut self, join: Join) -> Result<Joined> {
+        if self.group.has_consumers && !self.group.members.is_empty() {
+            return Err(Code::INCONSISTENT_GROUP_PROTOCOL.because("the group uses the consumer protocol"));
+        }
         let (given, instance) = (&join.member.id, join.member.instance.as_ref());
         let at = match self.group.find(given, instance) {
             _ if given.is_empty() => self
@@ -286,9 +315,7 @@ impl Membership {
         let Join { mut member, kind, asks_for_id, can_skip_assignment } = join;
         let is_new = member.id.is_empty();
         if is_new {
-            self.next_number = self.next_number.wrapping_add(1);
-            let name = member.instance.as_ref().unwrap_or(&member.client);
-            member.id = format!("{}-{:016x}", &name[..name.floor_char_boundary(128)], self.next_number);
+            member.id = self.new_member_id(&member);
         }
         let id = member.id.clone();
         self.sessions.insert(id.clone(), self.now + millis(member.session_ms));
@@ -296,7 +323,7 @@ impl Membership {
         if is_new && asks_for_id && member.instance.is_none() {
             return Ok(later);
         }
-        (self.exists, self.group.kind) = (true, kind);
+        (self.exists, self.group.kind, self.group.has_consumers) = (true, kind, false);
         let Some(at) = at else {
             self.group.members.push(member);
             self.rebalance();
@@ -359,6 +386,9 @@ impl Membership {
 
     /// Renews the session of a member of this generation, and gives its place unless it must join again.
     fn hear(&mut self, member: &Identity) -> Result<usize> {
+        if self.group.has_consumers {
+            return Err(Code::UNKNOWN_MEMBER_ID.into());
+        }
         let at = self.group.check_generation(member)?;
         self.renew(&member.id);
         if self.state == State::Preparing { Err(Code::REBALANCE_IN_PROGRESS.into()) } else { Ok(at) }
@@ -401,6 +431,7 @@ impl Membership {
 
     fn end_session(&mut self, id: &str, why: Code) {
         self.sessions.remove(id);
+        self.revocations.remove(id);
         if let Some(to) = self.joining.remove(id) {
             self.reply(to, Err(why.into()));
         }
@@ -416,7 +447,7 @@ impl Membership {
         if !gone.is_empty() {
             gone.iter().for_each(|id| self.end_session(id, Code::UNKNOWN_MEMBER_ID));
             self.group.members.retain(|member| self.sessions.contains_key(&member.id));
-            self.rebalance();
+            if self.group.has_consumers { self.set_targets() } else { self.rebalance() }
         }
     }
 
@@ -430,10 +461,10 @@ impl Membership {
         let step = match self.state {
             State::Preparing if self.now < self.step.0 => Some(self.step.0),
             State::Preparing | State::Completing => Some(self.step.1),
-            State::Empty | State::Stable => None,
+            State::Empty | State::Stable | State::Reconciling => None,
         };
         let sessions = self.sessions.iter().filter(|(id, _)| !self.waits(id)).map(|(_, ends)| *ends);
-        sessions.chain(step).min().unwrap_or(Duration::MAX)
+        sessions.chain(step).chain(self.revocations.values().copied()).min().unwrap_or(Duration::MAX)
     }
 
     /// Removes the members that have been silent for too long.
@@ -441,7 +472,8 @@ impl Membership {
         self.now = now;
         let lacks_assignment = self.state == State::Completing && now >= self.step.1;
         self.remove(|this, member| {
-            !this.waits(&member.id) && (lacks_assignment || this.sessions[&member.id] <= now)
+            let is_late = lacks_assignment || this.is_overdue(&member.id, now);
+            !this.waits(&member.id) && (is_late || this.sessions[&member.id] <= now)
         });
         let Membership { sessions, joining, syncing, .. } = self;
         sessions.retain(|id, ends| *ends > now || joining.contains_key(id) || syncing.contains_key(id));

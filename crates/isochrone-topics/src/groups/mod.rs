@@ -1,9 +1,10 @@
-//! Consumer groups, by Kafka's classic protocol. Subscriptions and assignments are opaque bytes.
+//! Consumer groups, by Kafka's classic protocol, whose assignments are opaque bytes, or by its consumer protocol.
 //!
 //! `row` is what is stored of a group, and `membership` the rules by which it changes. Here, one task at the
 //! coordinator runs each group that has members. It stores a change before it answers for it, and only over the
 //! version that it has read. So two nodes that both take themselves for the coordinator cost only a rebalance.
 
+mod assignors;
 mod membership;
 mod row;
 #[cfg(test)]
@@ -14,14 +15,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use isochrone_base::sync::lock;
-use isochrone_base::{Bytes, Key};
+use isochrone_base::{Bytes, Key, version};
 use isochrone_kv::Lock;
 use tokio::sync::{mpsc, oneshot};
 
 use self::membership::{Call, Membership, Reply};
-pub use self::membership::{Join, Joined, State};
+pub use self::membership::{Heard, Heartbeat, Join, Joined, Resolve, State};
 pub(crate) use self::row::check_name;
-pub use self::row::{Group, Identity, Member};
+pub use self::row::{Consumer, Group, Identity, Member, Partitions, Subscription, TopicId};
 use crate::access::{Caller, Resource};
 use crate::error::{Code, Result};
 use crate::rows::{self, GROUP, transact};
@@ -29,10 +30,11 @@ use crate::service::Topics;
 use crate::stored::Stored;
 use crate::topic::Topic;
 
-/// Groups that a node runs at a time.
 const LOADED_MAX: usize = 10_000;
 /// Calls that wait for one group; one more is refused.
 const CALLS_MAX: usize = 16_384;
+/// Calls that have waited share one write of the group's row, and are answered after it.
+const BATCHED_MAX: usize = 256;
 /// How often a group looks whether its node still coordinates it, and whether it has another owner.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -97,6 +99,7 @@ impl Topics {
         let mut group = Membership::new(stored, self.env.random.next_u64(), self.monotonic());
         // The owner that the row had, and when it was read. SQL changes it without the coordinator.
         let (mut stored_owner, mut read_at) = (group.owner(), self.monotonic());
+        let mut batched = 0;
         loop {
             let wait = group.next_deadline().saturating_sub(self.monotonic()).min(CHECK_EVERY);
             // Heartbeats that have waited for a slow write come before the timeouts.
@@ -109,7 +112,9 @@ impl Topics {
                 return Err(Code::NOT_COORDINATOR.into());
             }
             if let Some((caller, call)) = call {
-                let is_routine = matches!(call, Call::Heartbeat(..) | Call::Sync(..)) || !calls.is_empty();
+                let is_routine = matches!(call, Call::Heartbeat(..) | Call::Sync(..))
+                    || matches!(&call, Call::Consume(heartbeat, _) if heartbeat.epoch > 0)
+                    || !calls.is_empty();
                 let is_admitted = caller.admit(Resource::Group, name, group.owner()).is_ok();
                 if !is_routine || !is_admitted || self.monotonic() >= read_at + CHECK_EVERY {
                     let owner = self.owner_of_group(key).await?;
@@ -122,7 +127,11 @@ impl Topics {
             }
             if calls.is_empty() {
                 group.expire(self.monotonic());
+            } else if batched < BATCHED_MAX {
+                batched += 1;
+                continue;
             }
+            batched = 0;
             if let Some(row) = group.take_change() {
                 let owner = self.store_group(key, row, stored_owner).await?;
                 group.set_owner(owner);
@@ -175,6 +184,21 @@ impl Topics {
     /// Keeps a member's session alive.
     pub async fn heartbeat(self: &Arc<Self>, caller: &Caller, member: &Identity) -> Result<()> {
         self.call(caller, &member.group, |reply| Call::Heartbeat(member.clone(), reply)).await
+    }
+
+    /// Adds, renews or removes a member of the consumer protocol, and takes it a step towards its target.
+    pub async fn consumer_heartbeat(
+        self: &Arc<Self>,
+        caller: &Caller,
+        group: &str,
+        heartbeat: Heartbeat,
+    ) -> Result<Heard> {
+        if !self.store.has_version(version::CONSUMER_PROTOCOL) {
+            return Err(
+                Code::UNSUPPORTED_VERSION.because(version::refusal_with_hint("the consumer protocol"))
+            );
+        }
+        self.call(caller, group, |reply| Call::Consume(Box::new(heartbeat), reply)).await
     }
 
     /// Removes a member, which may be named by its instance id alone.

@@ -1,10 +1,71 @@
 //! What is stored of a group: its generation, members and assignment. Heartbeats are not.
 
-use isochrone_base::Bytes;
+use std::collections::BTreeSet;
+
+use isochrone_base::codec::Reader;
+use isochrone_base::{Bytes, bank};
 
 use crate::error::{Code, Result};
 use crate::rows::NAME_BYTES_MAX;
-use crate::stored::stored_struct;
+use crate::stored::{Decoded, Stored, stored_struct};
+use crate::topic::Topic;
+
+/// Names a topic under the consumer protocol. Its low half is [`Topic::id`].
+pub type TopicId = u64;
+/// Partitions, each by its topic and its number.
+pub type Partitions = BTreeSet<(TopicId, i32)>;
+
+/// What a member wants to read.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Subscription {
+    /// Topics by name, in order.
+    pub topics: Vec<String>,
+    /// A regular expression that the whole names of further ones match.
+    pub pattern: Option<String>,
+}
+
+stored_struct!(Subscription { topics, pattern });
+
+/// What a member has under the consumer protocol.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Consumer {
+    /// The group's epoch when the member last had nothing to give up.
+    pub epoch: i32,
+    pub(super) previous_epoch: i32,
+    /// Where its client runs.
+    pub rack: Option<String>,
+    /// What it wants to read.
+    pub subscription: Subscription,
+    /// The assignor that it asks for.
+    pub assignor: Option<String>,
+    /// The topics of its subscription at its last heartbeat, each with its number of partitions.
+    pub(super) resolved: Vec<(TopicId, i32)>,
+    /// What it may consume.
+    pub assigned: Partitions,
+    /// What it was told to give up, and may still consume.
+    pub(super) revoking: Partitions,
+    /// What it is to have.
+    pub target: Partitions,
+}
+
+stored_struct!(Consumer {
+    epoch,
+    previous_epoch,
+    rack,
+    subscription,
+    assignor,
+    resolved,
+    assigned,
+    revoking,
+    target
+});
+
+impl Consumer {
+    /// Has it its target of this epoch, and nothing else?
+    pub(super) fn is_reconciled(&self, epoch: i32) -> bool {
+        self.epoch == epoch && self.revoking.is_empty() && self.assigned.len() == self.target.len()
+    }
+}
 
 /// A member of a group.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -25,9 +86,11 @@ pub struct Member {
     pub protocols: Vec<(String, Bytes)>,
     /// What the leader has assigned to it.
     pub assignment: Bytes,
+    /// It counts in place of the last two if the group [has consumers](Group::has_consumers).
+    pub consumer: Consumer,
 }
 
-stored_struct!(Member { id, instance, client, host, session_ms, rebalance_ms, protocols, assignment });
+stored_struct!(Member { id, instance, client, host, session_ms, rebalance_ms, protocols, assignment; consumer });
 
 impl Member {
     /// Its subscription under a protocol, if it speaks that.
@@ -39,8 +102,23 @@ impl Member {
         let protocols =
             self.protocols.iter().map(|(name, subscription)| name.len() + subscription.len() + 64);
         let names = [&self.id, &self.client, &self.host].into_iter().chain(&self.instance).map(String::len);
-        self.assignment.len() + protocols.chain(names).sum::<usize>()
+        let Consumer { subscription, rack, resolved, .. } = &self.consumer;
+        let wanted =
+            subscription.topics.iter().chain(&subscription.pattern).chain(rack).map(|name| name.len() + 2);
+        self.assignment.len() + 16 * resolved.len() + protocols.chain(names).chain(wanted).sum::<usize>()
     }
+}
+
+/// The topics in the subscription of a classic consumer. `None`: the bytes are none.
+fn topics_in(subscription: &[u8]) -> Option<Vec<&[u8]>> {
+    let (count, mut rest) = subscription.get(2..)?.split_first_chunk()?;
+    let next = |_| {
+        let (length, name) = rest.split_first_chunk()?;
+        let (name, behind) = name.split_at_checked(u16::from_be_bytes(*length).into())?;
+        rest = behind;
+        Some(name)
+    };
+    (0..u32::from_be_bytes(*count)).map(next).collect()
 }
 
 /// Who a call says that it comes from.
@@ -75,9 +153,34 @@ pub struct Group {
     pub is_assigned: bool,
     /// In the order in which they have come.
     pub members: Vec<Member>,
+    /// Its members speak the consumer protocol, or its last ones did. The generation is then the group's epoch,
+    /// and the protocol its assignor. It needs cluster version 4.
+    pub has_consumers: bool,
 }
 
-stored_struct!(Group { version, owner, generation, kind, protocol, leader, is_assigned, members });
+/// As a whole row. That of a classic group ends behind its members.
+impl Stored for Group {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.version, (self.owner, self.generation)).put(out);
+        [&self.kind, &self.protocol, &self.leader].into_iter().for_each(|text| text.put(out));
+        self.is_assigned.put(out);
+        self.members.put(out);
+        if self.has_consumers {
+            true.put(out);
+            self.members.iter().for_each(|member| member.consumer.put(out));
+        }
+    }
+
+    fn take(r: &mut Reader) -> Decoded<Group> {
+        let ((version, (owner, generation)), (kind, (protocol, leader))) = Stored::take(r)?;
+        let (is_assigned, mut members): (_, Vec<Member>) = Stored::take(r)?;
+        let has_consumers = r.remaining() > 0 && bool::take(r)?;
+        for member in members.iter_mut().filter(|_| has_consumers) {
+            member.consumer = Stored::take(r)?;
+        }
+        Ok(Group { version, owner, generation, kind, protocol, leader, is_assigned, members, has_consumers })
+    }
+}
 
 pub(crate) fn check_name(group: &str) -> Result<&str> {
     let why = || {
@@ -105,7 +208,28 @@ impl Group {
     /// The same for a member that must know the present generation (TP5).
     pub(crate) fn check_generation(&self, member: &Identity) -> Result<usize> {
         let at = self.find(&member.id, member.instance.as_ref())?;
+        if self.has_consumers {
+            let is_current = member.generation == self.members[at].consumer.epoch;
+            let passes = is_current || bank::has("stale-member-epoch-commits");
+            return if passes { Ok(at) } else { Err(Code::STALE_MEMBER_EPOCH.into()) };
+        }
         if member.generation == self.generation { Ok(at) } else { Err(Code::ILLEGAL_GENERATION.into()) }
+    }
+
+    /// Is it made of consumers, whose subscriptions are known?
+    pub(crate) fn is_of_consumers(&self) -> bool {
+        self.kind == "consumer"
+    }
+
+    /// May one of its members be reading this topic? So may any whose subscription is not understood.
+    pub(crate) fn may_read(&self, topic: &Topic) -> bool {
+        let names_it = |(_, subscription): &(String, Bytes)| {
+            topics_in(subscription).is_none_or(|names| names.contains(&topic.name.as_bytes()))
+        };
+        self.members.iter().any(|member| match self.has_consumers {
+            true => member.consumer.resolved.iter().any(|(id, _)| *id as u32 == topic.id),
+            false => !self.is_of_consumers() || member.protocols.iter().any(names_it),
+        })
     }
 
     /// Of the protocols that all members speak, the one that most of them prefer.

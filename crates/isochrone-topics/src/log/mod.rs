@@ -21,7 +21,8 @@ use isochrone_kv::sequence::Rows;
 
 pub use self::leader::Leader;
 pub(crate) use self::machine::LogMachine;
-pub(crate) use self::producers::{OpenTransaction, PRODUCER_KEPT_MS, open_transactions};
+pub use self::producers::ProducerSummary;
+pub(crate) use self::producers::{OpenTransaction, PRODUCER_KEPT_MS, open_transactions, producers};
 pub use self::read::{Isolation, Page, Read, Start};
 pub(crate) use self::read::{answer_query, read};
 pub(crate) use self::request::{Answer, Item, Request, Rewrite};

@@ -75,3 +75,32 @@ stored_struct!(OpenTransaction { producer, name, deadline_ms, first_offset });
 pub(crate) fn open_transactions(rows: &dyn Rows) -> Result<Vec<OpenTransaction>, Error> {
     scan(rows, OPEN, 0).collect()
 }
+
+/// A producer that a partition remembers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProducerSummary {
+    /// Its id and its epoch.
+    pub producer: Producer,
+    /// The sequence number of its last record in that epoch, if it has one.
+    pub last_sequence: Option<i32>,
+    /// When it last wrote, in milliseconds since 1970.
+    pub used_ms: i64,
+    /// The first offset of its open transaction.
+    pub open_from: Option<i64>,
+}
+
+/// The first so many of them, by their ids.
+pub(crate) fn producers(rows: &dyn Rows, count_max: usize) -> Result<Vec<ProducerSummary>, Error> {
+    let summary = |state: Result<ProducerState, Error>| {
+        let ProducerState { producer, used_ms, batches } = state?;
+        let open = super::get::<OpenTransaction>(rows, &super::key(OPEN, producer.id))?;
+        let last_sequence = batches.last().map(|((_, next), _)| next.wrapping_sub(1) & i32::MAX);
+        Ok(ProducerSummary {
+            producer,
+            last_sequence,
+            used_ms,
+            open_from: open.and_then(|open| open.first_offset),
+        })
+    };
+    scan(rows, super::PRODUCER, 0).take(count_max).map(summary).collect()
+}

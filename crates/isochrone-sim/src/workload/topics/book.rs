@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use isochrone_topics::Leader;
 use isochrone_topics::groups::Identity;
 
+use super::consumers::Consumers;
 use crate::workload::Counts;
 use crate::world::Found;
 
@@ -30,6 +31,7 @@ pub(super) struct Told {
     /// The members that have joined the group, the last one last, and the leader of each generation.
     pub members: Vec<Identity>,
     leaders: BTreeMap<i32, String>,
+    pub consumers: Consumers,
     /// The broker of each leader epoch.
     brokers: BTreeMap<(Place, i32), u32>,
 }

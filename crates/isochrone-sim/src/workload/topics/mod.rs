@@ -1,10 +1,12 @@
-//! Clients of topics at all nodes: TP1 to TP6.
+//! Clients of topics at all nodes: TP1 to TP7.
 //!
 //!     producers   idempotent and transactional ones, rival jobs of a change topic, and members of a group
+//!     consumers   members of a group under the consumer protocol
 //!     statements  transactions that publish and consume, and the change topic of their table
 //!     book        what they all were told
 
 mod book;
+mod consumers;
 mod producers;
 mod statements;
 
@@ -299,7 +301,17 @@ pub(crate) async fn clients(world: Arc<World>, node: Arc<Gateway>, life: u64) ->
     }
     let work = async {
         wait_for_topics(&Client::new(&world, &node, "set-up")).await?;
-        let tasks = repeat!(produce, transact, rival, take_part, commit_offsets, publish, consume, follow);
+        let tasks = repeat!(
+            produce,
+            transact,
+            rival,
+            take_part,
+            commit_offsets,
+            keep_consumers,
+            publish,
+            consume,
+            follow
+        );
         let mut tasks = tokio::task::JoinSet::from_iter(tasks);
         tasks.join_next().await.map_or(Ok(()), |ended| ended.unwrap_or_else(|e| Err(e.to_string().into())))
     };

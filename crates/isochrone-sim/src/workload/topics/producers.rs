@@ -37,7 +37,7 @@ impl Client {
         (self.node.store.now().micros() / 1_000) as i64
     }
 
-    fn is_lost(&self) -> bool {
+    pub(super) fn is_lost(&self) -> bool {
         self.random.below(10) == 0
     }
 

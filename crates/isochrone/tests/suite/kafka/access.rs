@@ -84,14 +84,18 @@ async fn a_password_for_root_closes_the_port_to_clients_without_sasl() {
     assert_eq!(client.call(ApiVersionsRequest::default()).error_code, 0);
     assert!(client.try_call(MetadataRequest::default()).is_none());
     let plain = node.client().call(message!(SaslHandshakeRequest { mechanism: text("PLAIN") }));
-    assert_eq!((plain.error_code, plain.mechanisms), (33, vec![text("SCRAM-SHA-256")]));
-    for user in ["root", "nobody"] {
+    assert_eq!(
+        (plain.error_code, plain.mechanisms),
+        (33, vec![text("SCRAM-SHA-256"), text("SCRAM-SHA-512")])
+    );
+    for (user, bits) in [("root", 256), ("nobody", 256), ("root", 512), ("nobody", 512)] {
         let mut client = node.client();
-        client.call(message!(SaslHandshakeRequest { mechanism: text("SCRAM-SHA-256") }));
+        client.call(message!(SaslHandshakeRequest { mechanism: text(&format!("SCRAM-SHA-{bits}")) }));
         let mut step =
             |token: String| client.call(message!(SaslAuthenticateRequest { auth_bytes: token.into() }));
         let challenge = String::from_utf8(step(format!("n,,n={user},r=nonce")).auth_bytes.into()).unwrap();
-        let refused = step(format!("c=biws,{},p={}=", challenge.split(',').next().unwrap(), "A".repeat(43)));
+        let proof = if bits == 256 { "A".repeat(43) + "=" } else { "A".repeat(86) + "==" };
+        let refused = step(format!("c=biws,{},p={proof}", challenge.split(',').next().unwrap()));
         assert_eq!(refused.error_code, 58);
         assert_eq!(
             refused.error_message,

@@ -3,10 +3,12 @@
 mod access;
 mod backups;
 mod epochs;
+mod fetches;
 mod formats;
 mod owners;
 pub mod probes;
 mod sql;
+mod tools;
 mod versions;
 
 use std::io::{Read, Write};
@@ -16,13 +18,15 @@ use std::path::Path;
 use bytes::{Bytes, BytesMut};
 use isochrone_cli::local::{ReservedPort, reserve_ports};
 use isochrone_kafka::API_VERSIONS;
+use isochrone_net::tls::Port;
 use isochrone_topics::batch::{Batch, Record};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
-use crate::common::Server;
 use crate::common::cluster::PATIENCE;
+use crate::common::{Server, eventually};
+use crate::security::ports::tunnel;
 
 /// A message of the protocol with these fields, and the defaults of the others.
 macro_rules! message {
@@ -49,6 +53,18 @@ impl Node {
 
     fn client(&self) -> Client {
         Client::of(self.port.address())
+    }
+
+    /// Waits until it coordinates groups.
+    async fn coordinates(&self) {
+        let find =
+            || Client { version: 0, ..self.client() }.call(FindCoordinatorRequest::default()).error_code;
+        eventually(find, |code| *code == 0).await;
+    }
+
+    /// A client with the certificate of this role. `dir` is the node's.
+    async fn client_of(&self, dir: &Path, role: &str) -> Client {
+        Client::of(tunnel(&dir.join("certs"), role, Port::Kafka, self.port.address()).await)
     }
 }
 

@@ -1,9 +1,7 @@
 //! The matrix of privileges on consumer groups and transactional ids, and how they change hands.
 
 use std::path::Path;
-use std::time::Duration;
 
-use isochrone_net::tls::Port;
 use isochrone_topics::batch::{Batch, Producer};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -11,9 +9,7 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::*;
 
 use super::{Client, Node, message, produce, record, text};
-use crate::common::cluster::PATIENCE;
 use crate::common::queries::{answer, check, run};
-use crate::security::ports::tunnel;
 
 const ROLES: [&str; 8] = ["stranger", "reader", "writer", "read_all", "keeper", "heir", "grantee", "boss"];
 const SET_UP: &str = "CREATE USER stranger; CREATE USER reader; CREATE USER writer; CREATE USER keeper
@@ -28,11 +24,13 @@ const READERS: &str = "reader read_all keeper heir grantee boss";
 const WRITERS: &str = "writer keeper heir boss";
 /// Calls and statements, each with who may make it for a name that `keeper` has used, for one that it has
 /// also granted, and for a new one.
-const MATRIX: [(&str, [&str; 3]); 19] = [
+const MATRIX: [(&str, [&str; 3]); 21] = [
     ("OffsetCommit", [OWNERS, USERS, READERS]),
     ("OffsetFetch", [OWNERS, USERS, READERS]),
     ("OffsetDelete", [OWNERS, USERS, READERS]),
+    ("ConsumerGroupHeartbeat", [OWNERS, USERS, READERS]),
     ("JoinGroup", [OWNERS, USERS, READERS]),
+    ("ConsumerGroupDescribe", [OWNERS, USERS, READERS]),
     ("Heartbeat", [OWNERS, USERS, READERS]),
     ("DescribeGroups", [OWNERS, USERS, READERS]),
     ("ListGroups", [OWNERS, USERS, ""]),
@@ -55,18 +53,8 @@ async fn start(dir: &Path) -> (Node, tokio_postgres::Client) {
     let node = Node::start(dir, &[]);
     let sql = node.server.connect().await;
     run(&sql, SET_UP).await;
-    let announced = async {
-        while (Client { version: 0, ..node.client() }).call(FindCoordinatorRequest::default()).error_code != 0
-        {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, announced).await.unwrap();
+    node.coordinates().await;
     (node, sql)
-}
-
-async fn client_of(node: &Node, dir: &Path, role: &str) -> Client {
-    Client::of(tunnel(&dir.join("certs"), role, Port::Kafka, node.port.address()).await)
 }
 
 fn join(group: &str) -> JoinGroupRequest {
@@ -97,6 +85,15 @@ fn is_allowed(client: &mut Client, call: &str, name: &str) -> bool {
         }
         "OffsetFetch" => client.call(message!(OffsetFetchRequest { group_id: group })).error_code,
         "OffsetDelete" => client.call(message!(OffsetDeleteRequest { group_id: group })).error_code,
+        "ConsumerGroupHeartbeat" => {
+            client
+                .call(message!(ConsumerGroupHeartbeatRequest { group_id: group, member_epoch: 1 }))
+                .error_code
+        }
+        "ConsumerGroupDescribe" => {
+            client.call(message!(ConsumerGroupDescribeRequest { group_ids: vec![group] })).groups[0]
+                .error_code
+        }
         "JoinGroup" => client.call(join(name)).error_code,
         "Heartbeat" => client.call(message!(HeartbeatRequest { group_id: group })).error_code,
         "DescribeGroups" => {
@@ -144,7 +141,7 @@ async fn groups_and_transactional_ids_are_open_only_to_the_roles_of_the_matrix()
     let dir = tempfile::tempdir().unwrap();
     let ((node, sql), mut clients, mut wrong) = (start(dir.path()).await, Vec::new(), Vec::new());
     for role in ROLES {
-        clients.push(client_of(&node, dir.path(), role).await);
+        clients.push(node.client_of(dir.path(), role).await);
     }
     let keeper = ROLES.iter().position(|role| *role == "keeper").unwrap();
     for (at, role) in ROLES.into_iter().enumerate() {
@@ -178,7 +175,7 @@ async fn members_offsets_and_open_transactions_follow_their_owner() {
     let dir = tempfile::tempdir().unwrap();
     let (node, sql) = start(dir.path()).await;
     let (mut old, mut new) =
-        (client_of(&node, dir.path(), "keeper").await, client_of(&node, dir.path(), "stranger").await);
+        (node.client_of(dir.path(), "keeper").await, node.client_of(dir.path(), "stranger").await);
     assert_eq!(use_name(&mut old, "n"), [true; 2]);
     let member = old.call(join("n")).member_id;
     let generation = old.call(join("n").with_member_id(member.clone())).generation_id;

@@ -246,15 +246,71 @@ fn take_part(client: &mut Client, name: &str) {
     assert_eq!(client.call(leave).error_code, 0);
 }
 
-fn delete(client: &mut Client, name: &str) {
+/// The group, which has no members now, changes to the consumer protocol.
+fn consume(client: &mut Client, name: &str) {
+    let join = message!(ConsumerGroupHeartbeatRequest {
+        group_id: text(name),
+        member_id: text("m"),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec![text(name)]),
+    });
+    let heard = client.call(join.clone());
+    assert_eq!(
+        (heard.error_code, &heard.assignment.unwrap().topic_partitions[0].partitions[..]),
+        (0, &[0, 1][..])
+    );
+    let group =
+        client.call(message!(ConsumerGroupDescribeRequest { group_ids: vec![text(name)] })).groups.remove(0);
+    assert_eq!((&*group.group_state, group.members[0].member_epoch), ("Stable", heard.member_epoch));
+    assert_eq!(
+        client.call(message!(DescribeGroupsRequest { groups: vec![text(name)] })).groups[0].members.len(),
+        1
+    );
+    assert_eq!(delete_offset(client, name), 86, "a member subscribes to the topic");
+    assert_eq!(client.call(join.with_member_epoch(-1)).error_code, 0);
+}
+
+fn inspect(client: &mut Client, name: &str) {
+    let directory = client.call(message!(DescribeLogDirsRequest { topics: None })).results.remove(0);
+    let sizes = directory.topics[0].partitions.iter().map(|partition| partition.partition_size > 0);
+    assert_eq!(Vec::from_iter(sizes), [true, false]);
+    let topics = vec![message!(describe_producers_request::TopicRequest {
+        name: text(name),
+        partition_indexes: vec![0]
+    })];
+    let producers = client
+        .call(message!(DescribeProducersRequest { topics: topics }))
+        .topics
+        .remove(0)
+        .partitions
+        .remove(0);
+    assert_eq!(Vec::from_iter(producers.active_producers.iter().map(|of| of.current_txn_start_offset)), [-1]);
+    assert_eq!(client.call(message!(ListPartitionReassignmentsRequest { topics: None })).topics, []);
+    let topics =
+        vec![message!(elect_leaders_request::TopicPartitions { topic: text(name), partitions: vec![0, 2] })];
+    let elected = client
+        .call(message!(ElectLeadersRequest { topic_partitions: Some(topics) }))
+        .replica_election_results;
+    assert_eq!(Vec::from_iter(elected[0].partition_result.iter().map(|of| of.error_code)), [84, 3]);
+    let resources = client.call(ListConfigResourcesRequest::default()).config_resources;
+    let names = Vec::from_iter(resources.iter().map(|resource| &*resource.resource_name));
+    assert_eq!(names, if client.version == 0 { vec![] } else { vec!["1", name] });
+    let acls = client.call(super::tools::all_acls()).resources;
+    assert!(acls.iter().any(|of| (of.resource_type, &*of.resource_name) == (2, name)), "{acls:?}");
+}
+
+fn delete_offset(client: &mut Client, name: &str) -> i16 {
     let topics = vec![message!(offset_delete_request::OffsetDeleteRequestTopic {
         name: text(name),
         partitions: vec![Default::default()]
     })];
-    assert_eq!(
-        client.call(message!(OffsetDeleteRequest { group_id: text(name), topics: topics })).error_code,
-        0
-    );
+    client.call(message!(OffsetDeleteRequest { group_id: text(name), topics: topics })).topics[0].partitions
+        [0]
+    .error_code
+}
+
+fn delete(client: &mut Client, name: &str) {
+    assert_eq!(delete_offset(client, name), 0);
     assert_eq!(committed_offsets(client, name), [-1, 5]);
     assert_eq!(
         client.call(message!(DeleteGroupsRequest { groups_names: vec![text(name)] })).results[0].error_code,
@@ -304,6 +360,8 @@ async fn every_advertised_version_works() {
         transact(client, name, &topic);
         read(client, name, &topic);
         take_part(client, name);
+        consume(client, name);
+        inspect(client, name);
         delete(client, name);
     }
     let sql = node.server.connect().await;
