@@ -71,10 +71,16 @@ table() {
 
   row etcd 20 binary against_etcd --nodes 3 --seed "$seed" --requests $((20000 * factor))
   row etcd-clients 30 binary etcd_clients
+  row etcd-suite 15 binary etcd_suite
   row kafka-clients 15 binary kafka clients
   row kafka-failover 15 binary kafka_failover
   row kafka-debezium 15 binary kafka debezium
   row kafka-faults 20 binary kafka faults --seed "$seed" --records $((100000 * factor))
+  row kafka-consumers 20 binary kafka faults --seed "$seed" --records $((100000 * factor)) --group-protocol consumer
+  row kafka-python 10 binary judge kafka/suite --work "${cache:-}/kafka-python"
+  row kafka-move 10 binary judge kafka/tools move
+  row kafka-registry 15 binary kafka_registry
+  row kafka-catch-up 20 binary kafka catch_up
   row kafka-retention 40 binary kafka retention --gib $((10 * factor))
   row crashes 30 binary judge endurance/crashes --seed "$seed" --kills $((30 * factor)) \
     --power-cuts $((15 * factor)) --collector-cuts $((2 * factor))
@@ -341,7 +347,7 @@ security() {
 }
 
 deployment() {
-  install_debian curl openssl
+  install_debian curl openssl kcat socat
   PATH=$(installed conda kubernetes-server=1.34.3 kubernetes-client=1.34.3 docker-compose=5.5.1)/bin:$PATH
   judge deployment
 }
@@ -363,6 +369,12 @@ upgrade_under_load() {
   judge endurance/upgrade
 }
 
+etcd_suite() {
+  debian npm npm
+  need openssl
+  judge etcd/suite --work "$(workspace etcd)"
+}
+
 etcd_clients() {
   need etcdctl micromamba openssl
   judge etcd/clients
@@ -378,6 +390,12 @@ kafka() {
   NODE_PATH=$(installed npm kafkajs@2.2.4)/node_modules
   export KAFKA_JARS NODE_PATH
   judge "kafka/$1" "${@:2}"
+}
+
+kafka_registry() {
+  venv=$(input karapace)
+  install_debian curl
+  judge kafka/tools registry "$venv"
 }
 
 # These versions follow a new leader only if its epoch is higher.
