@@ -133,6 +133,8 @@ pub(crate) struct Replica {
     tally: Tally,
     /// Of a leader.
     recovering_followers: RecoveringFollowers,
+    /// As a leader: the nodes whose last snapshot has arrived. They are silent while they install it.
+    given_snapshots: Vec<NodeId>,
     acknowledged: LogEnd,
     /// Led while in vote recovery, and has to apply what its own log held then, up to here.
     recovering_upto: LogIndex,
@@ -217,6 +219,7 @@ impl Replica {
             recovery,
             tally: Tally::default(),
             recovering_followers: RecoveringFollowers::default(),
+            given_snapshots: Vec::new(),
             acknowledged: past.acknowledged,
             transfer: None,
             hurry: if fresh { 0 } else { HURRY_MAX },
@@ -614,6 +617,7 @@ impl Replica {
         env.shared.machine.role(self.shard, role);
         if !matches!(role, Role::Leader(_)) {
             self.recovering_followers.clear();
+            self.given_snapshots.clear();
         }
         if let Role::Leader(term) = role {
             ::metrics::counter!(metrics::ELECTIONS_WON).increment(1);
@@ -693,6 +697,8 @@ impl Replica {
         if leads {
             let status = if ok { raft::SnapshotStatus::Finish } else { raft::SnapshotStatus::Failure };
             self.raft.report_snapshot(u64::from(to.0), status);
+            self.given_snapshots.retain(|node| *node != to);
+            self.given_snapshots.extend(ok.then_some(to));
         }
         leads
     }

@@ -54,7 +54,7 @@ impl Replica {
                 // One that was just added counts as active before it has said anything.
                 is_there: p.recent_active && p.matched > 0,
                 is_being_filled: p.pending_snapshot != 0
-                    || (p.recent_active && p.matched == 0)
+                    || (p.matched == 0 && (p.recent_active || self.given_snapshots.contains(&n)))
                     || self.recovering_followers.contains(u64::from(n.0)),
             })
         };

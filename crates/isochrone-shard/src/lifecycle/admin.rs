@@ -211,6 +211,7 @@ impl Shards {
             return Ok(());
         }
         (g.repl.applied, g.repl.applied_term) = (index, term);
+        g.written_keys.note_term(index, term);
         if entry.term == term && !g.repl.is_frozen() {
             g.repl.read_limit = g.repl.read_limit.max(entry.read_limit);
             g.repl.closed = g.repl.closed.max(entry.closed);

@@ -24,7 +24,6 @@ use crate::replica::command::{self, Command, Entry, LoggedPiece, Piggybacked, Tr
 use crate::replica::outcome::{ApplyError, ApplyResult, Outcome};
 use crate::replica::record::{APPLIED, PreparedPiece, RecordKey, Replicated, SHARD, Tombstone};
 use crate::replica::rows;
-use crate::replica::snapshot::written::WrittenKeys;
 use crate::shard::{Effect, Inner, Shard};
 use crate::writes::pending_writes::PendingWrite;
 
@@ -191,6 +190,7 @@ impl Shard {
             return Ok(());
         }
         (g.repl.applied, g.repl.applied_term) = (index, term);
+        g.written_keys.note_term(index, term); // IC1: the entry that `recover` forces has a term of its own.
         g.repl.members.clone_from(members);
         g.repl.members_changed();
         self.signal_if_leaving(&g);
@@ -378,7 +378,7 @@ impl Shard {
         let mut unversioned = self.engine.scan(&mvcc::Space::Unversioned.range(&range), false);
         if unversioned.next().transpose()?.is_some() && !bank::has("clearing-is-not-noted") {
             let g = &mut *self.lock();
-            g.written_keys = WrittenKeys::since(g.repl.applied, g.repl.applied_term); // IC1
+            g.written_keys.note_cleared(g.repl.applied, g.repl.applied_term, &range); // IC1
         }
         let rest = match at_once {
             true => mvcc::drop_range(batch, &*self.engine, &range, CLEAR_KEYS_MAX).map(|()| None)?,

@@ -123,9 +123,11 @@ impl Cluster {
         }
     }
 
-    /// One at a time: of several damaged nodes the lowest first.
+    /// One at a time: of several damaged nodes the lowest first. A node between two parts of a copy lacks a
+    /// replica too.
     pub(super) fn lets_refill(&self, other: NodeId) -> bool {
         !self.healing.refilling.load(Ordering::Acquire)
+            && self.local.shards().interrupted().is_empty()
             && (self.damage().is_none() || other < self.identity.node)
     }
 

@@ -31,11 +31,13 @@ const TARGET_AGE_BASE: Duration = Duration::from_secs(3_600);
 /// A copy may take so many times as long as at `snapshot_rate`: four share that rate, and rows are compressed.
 const COPY_TIME_FACTOR: u64 = 16;
 /// The size of a shard that its new leader has yet to measure.
-const UNMEASURED_BYTES: u64 = 1 << 40;
+const UNMEASURED_BYTES: u64 = 1 << 37;
+/// A higher `snapshot_rate` may not be reached, above all between regions.
+const RATE_RELIED_ON: u64 = 32 << 20;
 
 /// A move that takes longer makes room for others, and is planned anew. That discards what it has copied.
 fn target_age_max(bytes: Option<u64>, snapshot_rate: u64) -> Duration {
-    let seconds = bytes.unwrap_or(UNMEASURED_BYTES) / snapshot_rate.max(1);
+    let seconds = bytes.unwrap_or(UNMEASURED_BYTES) / snapshot_rate.clamp(1, RATE_RELIED_ON);
     TARGET_AGE_BASE.saturating_add(Duration::from_secs(seconds.saturating_mul(COPY_TIME_FACTOR)))
 }
 
@@ -198,6 +200,7 @@ mod tests {
         let (bytes, rate) = (100 << 30, 32 << 20);
         let beside_three_others = Duration::from_secs(4 * bytes / rate);
         assert!(target_age_max(Some(bytes), rate) > beside_three_others);
+        assert!(target_age_max(Some(bytes), 100 * rate) > beside_three_others);
         assert!(target_age_max(None, rate) > beside_three_others);
         assert_eq!(target_age_max(Some(1 << 20), rate), TARGET_AGE_BASE);
     }

@@ -272,7 +272,7 @@ impl Selection {
     /// What it has not given, after its last row.
     pub(super) fn finish(self) -> Omitted {
         let has_overrun = self.omitted.left.overlaps_set(&self.fresh);
-        let overruns = if has_overrun { self.omitted.overruns.saturating_add(1) } else { 0 };
+        let overruns = self.omitted.overruns.saturating_add(has_overrun.into());
         Omitted { overruns, ..self.omitted }
     }
 }

@@ -110,12 +110,14 @@ pub(crate) struct WrittenKeys {
     /// Each term with its first entry that can be asked about.
     terms: VecDeque<(LogIndex, Term)>,
     sequences: BTreeMap<Key, Sequence>,
+    /// Whole ranges that were cleared, such as those of dropped topics. A step ends before its highest key.
+    cleared: Trail,
 }
 
 impl WrittenKeys {
     /// Knows nothing of the time before this entry.
     pub(crate) fn since(index: LogIndex, term: Term) -> WrittenKeys {
-        WrittenKeys { terms: [(index, term)].into(), sequences: BTreeMap::new() }
+        WrittenKeys { terms: [(index, term)].into(), sequences: BTreeMap::new(), cleared: Trail::default() }
     }
 
     /// An entry is applied.
@@ -150,6 +152,17 @@ impl WrittenKeys {
         }
     }
 
+    /// An entry has cleared a range. What is known of its neighbours stays, so their copies go on.
+    pub(crate) fn note_cleared(&mut self, index: LogIndex, term: Term, range: &KeyRange) {
+        if range.end.is_empty() {
+            *self = WrittenKeys::since(index, term);
+            return;
+        }
+        self.cleared.note(index, &range.start, &range.end, 0, 0);
+        // A sequence may begin in the range and have rows behind it.
+        self.sequences.retain(|key, _| !range.contains(key) || range.end.starts_with(key));
+    }
+
     /// Forgets the sequences that a split has taken away.
     pub(crate) fn retain(&mut self, ranges: &RangeSet) {
         self.sequences.retain(|key, _| ranges.contains(key));
@@ -161,7 +174,9 @@ impl WrittenKeys {
         if known.is_none_or(|(_, known)| *known != term) && !bank::has("unknown-entry-counts-as-known") {
             return None;
         }
-        let mut ranges = Vec::new();
+        let cleared = self.cleared.0.iter().filter(|step| step.index > index);
+        let mut ranges =
+            Vec::from_iter(cleared.map(|step| KeyRange::new(&step.lowest[..], &step.highest[..])));
         for (key, sequence) in self.sequences.iter().filter(|(_, sequence)| sequence.index > index) {
             ranges.push(KeyRange::point(key));
             ranges.extend(sequence.steps().filter(|step| step.index > index).map(|step| {
@@ -176,7 +191,7 @@ impl WrittenKeys {
 
     /// Its steps, and about their bytes.
     pub(crate) fn memory_usage(&self) -> (usize, usize) {
-        let steps = self.sequences.values().flat_map(Sequence::steps);
+        let steps = self.sequences.values().flat_map(Sequence::steps).chain(&self.cleared.0);
         steps.fold((0, 0), |(count, bytes), step| {
             (count + 1, bytes + size_of::<Step>() + step.lowest.len() + step.highest.len())
         })
@@ -206,5 +221,11 @@ mod tests {
             assert!(named <= 4 * missed, "{named} for {missed}");
         }
         assert!(written.after(5, 2).is_none());
+        written.note_cleared(ENTRIES + 1, 1, &KeyRange::prefix(&[8]));
+        assert_eq!(
+            written.after(ENTRIES, 1),
+            Some(vec![KeyRange::prefix(&[8])].into()),
+            "only the neighbour"
+        );
     }
 }
