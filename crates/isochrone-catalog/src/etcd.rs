@@ -10,6 +10,12 @@ pub const KEY_ACCESS: [&str; 3] = isochrone_syntax::ast::KEY_ACCESS;
 /// The setting of `root` that keeps the port open to trusted clients although it has a password, if it is `off`.
 pub const AUTH_SETTING: &str = "etcd.auth";
 
+/// The setting of `root` that says that it is not etcd's user of that name.
+pub const ROOT_SETTING: &str = "etcd.root";
+
+/// Its value while that user is the role whose name is [`ROLE_PREFIX`].
+pub const SEPARATE: &str = "separate";
+
 /// The setting that marks a user who was added at the port.
 pub const USER_SETTING: &str = "etcd.user";
 

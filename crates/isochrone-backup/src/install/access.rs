@@ -159,8 +159,13 @@ pub(super) async fn roles(
             }
         }
         // This cluster's password of root must not be put out of force.
-        let is_taken = |(database, name): &(u32, String)| *database == 0 && name != etcd::AUTH_SETTING;
-        for (name, value) in old.settings.iter().filter(|(name, _)| is_taken(name)) {
+        let takes_root = role.verifier.is_none() && here.named(etcd::ROLE_PREFIX).is_none();
+        let is_taken = |(database, name): &(u32, String), value: &str| match &**name {
+            etcd::AUTH_SETTING => false,
+            etcd::ROOT_SETTING => *database == 0 && takes_root && value == etcd::SEPARATE,
+            _ => *database == 0,
+        };
+        for (name, value) in old.settings.iter().filter(|(name, value)| is_taken(name, value)) {
             role.settings.entry(name.clone()).or_insert_with(|| value.clone());
         }
         for (keys, access) in &old.keys {

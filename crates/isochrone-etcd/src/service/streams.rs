@@ -8,7 +8,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
 use super::Context;
 use super::outage::{CHECK_EVERY, Patience};
-use crate::error::{Error, Result};
+use crate::error::{Code, Error, Result};
 use crate::grants::Grants;
 use crate::messages::{LeaseResponse, WatchRequest, WatchResponse};
 use crate::watch::WatchStream;
@@ -94,6 +94,10 @@ impl Context {
     fn check_service(&self) -> Result<()> {
         if self.service.is_stopping.load(Ordering::Relaxed) {
             return Err(Error::STOPPED);
+        }
+        // Other nodes can serve it, so waiting would not help.
+        if let Some(why) = self.store().out_of_service() {
+            return Err(Error::new(Code::UNAVAILABLE, format_args!("this node is out of service: {why}")));
         }
         if self.needs_leader && self.service.watches.is_cut_off() { Err(Error::NO_LEADER) } else { Ok(()) }
     }

@@ -106,6 +106,14 @@ impl Store {
         response
     }
 
+    pub(crate) fn out_of_service(&self) -> Option<String> {
+        self.kv.out_of_service()
+    }
+
+    pub(crate) fn has_replica(&self) -> bool {
+        self.sequence.rows_here().is_some()
+    }
+
     async fn command<C: Command>(&self, command: &C, grants: &Grants) -> Result<C::Response> {
         // A lease must not end because its renewal waits behind the writes of others.
         let priority = if C::KIND == LeaseKeepAliveRequest::KIND { Priority::High } else { Priority::Normal };

@@ -203,6 +203,10 @@ impl History {
         segment.await.unwrap_or_else(|_| Segment::unknown(&wanted))
     }
 
+    pub(super) fn waiting(&self) -> usize {
+        lock(&self.inner).waiting.len()
+    }
+
     /// Reads the segments that streams wait for. It never ends. `read` gives a page of the changes of all
     /// keys. No stream does that itself, since all others would wait for a client that has stopped reading.
     pub(super) async fn run<F>(&self, read: impl Fn(RangeInclusive<i64>) -> F)

@@ -14,10 +14,12 @@ use isochrone_sequencer::Consistency;
 use tokio::sync::Notify;
 
 use super::history::History;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::messages::Event;
 use crate::store::{Changes, ChangesRequest, PAGE_BYTES, Store};
 
+/// So many streams must wait for the past before a node without a replica indexes it.
+const SHARED_REMOTELY_FROM: usize = 16;
 /// Bytes of changes that are kept in memory, and of one revision among them.
 const RECENT_BYTES_MAX: usize = 8 << 20;
 /// After so long without news, the leader is asked whether there are none.
@@ -178,6 +180,10 @@ impl Watches {
     }
 
     async fn past_changes(&self, revisions: RangeInclusive<i64>) -> Result<Changes> {
+        // The leader filters for a few watchers at less cost than it sends all changes here.
+        if !self.store.has_replica() && self.history.waiting() < SHARED_REMOTELY_FROM {
+            return Err(Error::TOO_MANY_REQUESTS);
+        }
         let (from, upto) = revisions.into_inner();
         let (range_end, revision_bytes_max) = (Bytes::from_static(&[0]), INDEXED_BYTES_MAX as u64);
         let request = ChangesRequest { range_end, from, upto, revision_bytes_max, ..Default::default() };

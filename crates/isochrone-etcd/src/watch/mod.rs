@@ -123,6 +123,8 @@ impl Watcher {
     async fn read_rows(&self, watches: &Watches, run: &Run) -> Result<Changes> {
         let WatchCreateRequest { key, range_end, prev_kv, .. } = self.request.clone();
         let (Run { from, upto, is_small }, revision_bytes_max) = (*run, REVISION_BYTES_MAX as u64);
+        // Previous values are not counted in the size of a run.
+        let is_small = is_small && !prev_kv;
         let request = ChangesRequest { key, range_end, from, upto, prev_kv, revision_bytes_max, is_small };
         let (_, changes) = watches.store.changes(request.clone(), Consistency::Local).await?;
         if changes.next != from {

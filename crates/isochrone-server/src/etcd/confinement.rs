@@ -22,6 +22,8 @@ pub(super) struct Caller {
     pub role: u32,
     /// False for a client that counts as `root` only because authentication is not enabled.
     pub has_logged_in: bool,
+    /// Only its token lets it in.
+    pub needs_token: bool,
 }
 
 impl Caller {

@@ -175,7 +175,8 @@ impl Call {
             return Err(Error::PERMISSION_DENIED);
         }
         self.connection.log_in(role, &roles);
-        Ok((Caller { role, has_logged_in: proved.is_some() }, roles))
+        let needs_token = self.token.is_some() && !self.is_open(&roles);
+        Ok((Caller { role, has_logged_in: proved.is_some(), needs_token }, roles))
     }
 
     async fn log_in(&self, AuthenticateRequest { name, password }: AuthenticateRequest) -> Result<String> {

@@ -207,8 +207,16 @@ impl Directory<'_> {
         }
         require_separate_root(frontend, "deleting the user root")?;
         let separate = Some(self.user(SUPERUSER_NAME)?).filter(|user| user.oid != SUPERUSER);
+        if separate.is_none() && self.0.named(root::SEPARATE_ROLE).is_some() {
+            let why = format_args!(
+                "a new root would need the name of the role \"{}\"; rename that in SQL",
+                root::SEPARATE_ROLE
+            );
+            return Err(Error::new(Code::FAILED_PRECONDITION, why));
+        }
         let mark = set(SUPERUSER_NAME, ROOT_SETTING, Some(root::DELETED));
-        Ok(separate.map(drop_role).into_iter().chain([mark]).collect())
+        // A call that enables authentication meanwhile must not leave it on without a root.
+        Ok(separate.map(drop_role).into_iter().chain([mark, switch_off()]).collect())
     }
 
     /// `None`: the call changes something.
@@ -348,6 +356,11 @@ pub(super) async fn administer(
         return Ok(answer);
     }
     let statements = directory.statements(frontend, call.clone())?;
+    let deletes_root = matches!(&call, AuthCall::UserDelete(user) if user == SUPERUSER_NAME);
+    if deletes_root && caller.needs_token && directory.is_user_root(own) {
+        let why = "root cannot delete itself from a client that is not trusted, which could not add it again";
+        return Err(Error::new(Code::FAILED_PRECONDITION, why));
+    }
     if statements.is_empty() {
         return Ok(AuthAnswer::default());
     }

@@ -5,12 +5,11 @@
 //! SQL's `root`.
 
 use isochrone_catalog::etcd::{AUTH_SETTING, ROLE_PREFIX};
+pub(super) use isochrone_catalog::etcd::{ROOT_SETTING, SEPARATE};
 use isochrone_catalog::roles::{RoleDescriptor, Roles, SUPERUSER, SUPERUSER_NAME};
 
-/// The setting of SQL's `root` that says that it is not etcd's, and its values.
-pub(super) const ROOT_SETTING: &str = "etcd.root";
+/// The value of [`ROOT_SETTING`] while the port has no user `root`.
 pub(super) const DELETED: &str = "deleted";
-pub(super) const SEPARATE: &str = "separate";
 /// The role of a separate `root`. No user or role of etcd can have this name. It counts only with the
 /// setting, since earlier releases let CREATEROLE take the name.
 pub(super) const SEPARATE_ROLE: &str = ROLE_PREFIX;

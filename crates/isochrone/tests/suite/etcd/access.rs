@@ -190,6 +190,13 @@ async fn root_is_deleted_and_added_again_and_that_of_sql_stays() {
         refused(root.call("auth/role/delete", role.clone()), "invalid auth management");
         // As a script does it, with one client.
         root.must("auth/disable", json!({}));
+        let untrusted = root.with(&format!("{}Host: other.example", root.headers));
+        refused(untrusted.call("auth/user/delete", user.clone()), "could not add it again");
+        if old == "ink" {
+            check(&sql, r#"CREATE ROLE "etcd:""#).await;
+            refused(root.call("auth/user/delete", user.clone()), "rename that in SQL");
+            check(&sql, r#"DROP ROLE "etcd:""#).await;
+        }
         root.must("auth/user/revoke", json!({"name": "root", "role": "root"}));
         root.must("auth/user/delete", user.clone());
         root.must("auth/role/delete", role.clone());

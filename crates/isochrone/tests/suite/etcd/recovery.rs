@@ -27,7 +27,7 @@ async fn a_backup_of_the_cluster_restores_keys_and_leases() {
     let [source, target, used] = ["a", "b", "c"].map(|name| Node::start(&dir.path().join(name), &[]));
     let (into, sql) = (dir.path().join("backups").display().to_string(), source.server.connect().await);
     source.client().put("gone", "in the first backup only").unwrap();
-    run(&sql, &format!("ALTER ROLE root SET etcd.auth = 'off'\nCREATE USER app ETCD READ PREFIX 'k/'\nCREATE TABLE t AS SELECT 1 AS n\nBACKUP CLUSTER INTO '{into}'")).await;
+    run(&sql, &format!("ALTER ROLE root SET etcd.auth = 'off'\nALTER ROLE root SET etcd.root = 'deleted'\nCREATE USER app ETCD READ PREFIX 'k/'\nCREATE TABLE t AS SELECT 1 AS n\nBACKUP CLUSTER INTO '{into}'")).await;
     source.client().must("kv/deleterange", json!({"key": encoded("gone")}));
     fill(&source.client());
     run(&sql, &format!("BACKUP CLUSTER INTO LATEST IN '{into}'\nVERIFY BACKUPS IN '{into}'")).await;
