@@ -93,7 +93,7 @@ impl State {
 }
 
 pub(super) enum Call {
-    Join(Join, Reply<Joined>),
+    Join(Box<Join>, Reply<Joined>),
     Sync(Identity, Vec<(String, Bytes)>, Reply<Bytes>),
     Heartbeat(Identity, Reply<()>),
     Leave(Identity, Reply<()>),
@@ -191,7 +191,7 @@ impl Membership {
         }
         let allowed = admitted.map(drop);
         match call {
-            Call::Join(join, reply) => match allowed.and_then(|()| self.join(join)) {
+            Call::Join(join, reply) => match allowed.and_then(|()| self.join(*join)) {
                 Ok(joined) if joined.generation.is_none() && self.group.find(&joined.id, None).is_ok() => {
                     let earlier = self.joining.insert(joined.id, reply);
                     earlier

@@ -168,7 +168,7 @@ impl Topics {
 
     /// Adds a member to a group, or renews it, and waits for the generation that has it.
     pub async fn join_group(self: &Arc<Self>, caller: &Caller, group: &str, join: Join) -> Result<Joined> {
-        self.call(caller, group, |reply| Call::Join(join, reply)).await
+        self.call(caller, group, |reply| Call::Join(Box::new(join), reply)).await
     }
 
     /// Waits for a member's assignment. The leader of the generation brings those of all.

@@ -34,7 +34,9 @@ impl Play {
             (id.into(), instance.map(Into::into), vec![("range".into(), Bytes::new())]);
         let member =
             Member { id, instance, session_ms: 10_000, rebalance_ms: 30_000, protocols, ..Member::default() };
-        self.call(|reply| Call::Join(Join { member, kind: "consumer".into(), ..Join::default() }, reply))
+        self.call(|reply| {
+            Call::Join(Join { member, kind: "consumer".into(), ..Join::default() }.into(), reply)
+        })
     }
 
     fn heartbeat(&mut self, member: &Identity) -> Option<Code> {
