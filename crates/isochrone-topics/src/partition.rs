@@ -83,9 +83,12 @@ impl Producing {
 impl Partition {
     /// The store must have sequences.
     pub(crate) fn open(key: &[u8], store: &Arc<dyn KvStore>, env: &Env) -> Arc<Partition> {
-        let clock = store.clone();
-        let (machine, query) =
-            (LogMachine::new(store.node(), Arc::new(move || clock.now())), Box::new(log::answer_query));
+        let (clock, versioned) = (store.clone(), store.clone());
+        let has_epochs = Arc::new(move || versioned.has_version(isochrone_base::version::LEADER_EPOCHS));
+        let (machine, query) = (
+            LogMachine::new(store.node(), Arc::new(move || clock.now()), has_epochs),
+            Box::new(log::answer_query),
+        );
         let (sequence, run) = Sequence::open(key, Mode::OnDemand, store.clone(), env.clone(), machine, query)
             .expect("topics are opened only on a store with sequences");
         let (key, store, env, task) = (key.to_vec(), store.clone(), env.clone(), tokio::spawn(run));

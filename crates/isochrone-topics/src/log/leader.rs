@@ -14,7 +14,7 @@ const MARK: i64 = -1;
 /// See the module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Leader {
-    /// 0 until a client has asked for the leader, at cluster version 4 or later.
+    /// 0 until the first append or the first question for the leader at cluster version 4.
     pub epoch: i32,
     /// The id of its node, or 0 for none.
     pub broker: u32,
@@ -32,6 +32,10 @@ impl Leader {
         if broker == self.broker || self.epoch > 0 && bank::has("leader-epoch-stays") {
             return Leader { broker, ..self };
         }
+        self.next(broker, now_ms)
+    }
+
+    pub(super) fn next(self, broker: u32, now_ms: i64) -> Leader {
         let by_clock = i32::try_from((now_ms - EPOCHS_FROM_MS) / 1_000).unwrap_or(0);
         Leader { epoch: self.epoch.saturating_add(1).max(by_clock), broker }
     }

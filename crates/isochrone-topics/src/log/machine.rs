@@ -31,14 +31,20 @@ const IDLE: Duration = Duration::from_secs(3_600);
 pub(crate) struct LogMachine {
     node: NodeId,
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+    /// Does the cluster's version have leader epochs?
+    has_epochs: Arc<dyn Fn() -> bool + Send + Sync>,
     log: Log,
     /// What the rows say.
     logged: Log,
 }
 
 impl LogMachine {
-    pub(crate) fn new(node: NodeId, clock: Arc<dyn Fn() -> Timestamp + Send + Sync>) -> LogMachine {
-        LogMachine { node, clock, log: Log::default(), logged: Log::default() }
+    pub(crate) fn new(
+        node: NodeId,
+        clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+        has_epochs: Arc<dyn Fn() -> bool + Send + Sync>,
+    ) -> LogMachine {
+        LogMachine { node, clock, has_epochs, log: Log::default(), logged: Log::default() }
     }
 }
 
@@ -53,6 +59,14 @@ impl Machine for LogMachine {
         let outcome = match Request::decode(request) {
             Ok(request) => {
                 let (node, now) = (self.node, (self.clock)());
+                // By its epoch, a consumer tells a record from those of an earlier topic of the same name.
+                let appends = matches!(
+                    request,
+                    Request::Produce { .. } | Request::Drain { .. } | Request::Changes { .. }
+                );
+                if appends && self.log.leader.epoch == 0 && (self.has_epochs)() {
+                    self.log.leader = self.log.leader.next(0, millis(now));
+                }
                 Writer { draft, log: &mut self.log, node, now }.evaluate(request)?
             }
             Err(_) => Err(Code::INVALID_REQUEST),

@@ -42,8 +42,11 @@ fn config(settings: &[(&str, &str)]) -> Config {
 impl Memory {
     /// With a new machine each time, as after a change of leader.
     fn write(&mut self, request: Request) -> Result<i64, Code> {
-        let mut machine =
-            LogMachine::new(NodeId(1), Arc::new(|| Timestamp::from_micros(NOW_MS as u64 * 1_000)));
+        let mut machine = LogMachine::new(
+            NodeId(1),
+            Arc::new(|| Timestamp::from_micros(NOW_MS as u64 * 1_000)),
+            Arc::new(|| false),
+        );
         let mut draft = Draft::new(Arc::new(self.clone()));
         machine.start(&mut draft, Duration::ZERO).unwrap();
         let answer = machine.evaluate(&mut draft, request.encode(), Duration::ZERO).unwrap().unwrap();

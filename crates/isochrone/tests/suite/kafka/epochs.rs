@@ -14,7 +14,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 };
 use kafka_protocol::messages::*;
 
-use super::{Client, message, text};
+use super::{Client, Node, message, text};
 use crate::common::cluster::{Cluster, PATIENCE};
 use crate::common::queries::{run, until};
 
@@ -110,4 +110,17 @@ async fn the_epoch_rises_with_a_new_leader_and_never_falls() {
     cluster.restart_all().await;
     until(&cluster.connect(other).await, "SELECT count(*) FROM topics.t", "2").await;
     assert!(leader(&mut client_of(&cluster, other), |_| true).await.1 >= new);
+}
+
+#[tokio::test]
+async fn a_published_record_has_an_epoch_before_any_client_has_asked_for_the_leader() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path(), &[]);
+    let sql = node.server.connect().await;
+    run(&sql, "CREATE TOPIC t\nSELECT isochrone.publish('t', NULL, 'v')").await;
+    until(&sql, "SELECT count(*) FROM topics.t", "1").await;
+    let client = &mut Client { version: 11, ..node.client() };
+    let first = fetch(client, 0, -1).unwrap();
+    assert!(first > 1 && leader(client, |_| true).await.1 > first, "{first}");
+    assert_eq!([first - 1, first].map(|epoch| end_of(client, epoch)), [0, 1]);
 }
