@@ -128,16 +128,28 @@ impl Filter<'_> {
             && [ANY, ALLOW].contains(&self.permission)
     }
 
-    /// They name the groups of all roles, so this needs `pg_monitor`.
+    /// A role without `pg_monitor` must name a resource that it owns.
     async fn apply(&self, call: &Call) -> Result<Vec<Acl>> {
-        if !call.is_monitor() {
-            return Err(
-                CLUSTER_AUTHORIZATION_FAILED.because("listing ACLs needs the privileges of pg_monitor")
-            );
+        let mut all = all(call, self.kind, self.name.as_deref()).await?;
+        let roles = &call.catalog.roles;
+        let is_own =
+            |acl: &Acl| roles.named(&acl.user).is_some_and(|owner| roles.has_privileges_of(call.role, owner));
+        let owners = || all.iter().filter(|acl| acl.operation == ALL);
+        if !(call.is_monitor() || self.name.is_some() && owners().next().is_some() && owners().all(is_own)) {
+            let why = "only pg_monitor, or the owner of a resource that is named, can look for ACLs";
+            return Err(CLUSTER_AUTHORIZATION_FAILED.because(why));
         }
-        let found = Vec::from_iter(
-            all(call, self.kind, self.name.as_deref()).await?.into_iter().filter(|acl| self.matches(acl)),
-        );
+        if self.operation == ALL {
+            // So an ACL that was created as `All` is found as that.
+            let has_all = |acl: &&Acl| {
+                let mut operations = PRIVILEGES.iter().filter(|(kind, ..)| *kind == acl.kind);
+                operations.all(|&(_, operation, _)| all.contains(&Acl { operation, ..Acl::clone(acl) }))
+            };
+            let whole =
+                Vec::from_iter(all.iter().filter(has_all).map(|acl| Acl { operation: ALL, ..acl.clone() }));
+            all.extend(whole);
+        }
+        let found = Vec::from_iter(all.into_iter().filter(|acl| self.matches(acl)));
         let bytes = found.iter().map(|acl| ACL_BYTES + 2 * acl.name.len()).sum();
         call.charge(bytes).map(|()| found).map_err(|why| TIMED_OUT.because(why))
     }
@@ -192,8 +204,10 @@ async fn change(call: &Call, acl: &Acl, revoke: bool) -> Result<()> {
     };
     let done =
         define(call, Ddl::Access(Access::Privileges(grant, GrantObjects::Named(vec![object]))), false).await;
-    let denied =
-        || CLUSTER_AUTHORIZATION_FAILED.because("only the owner, or who has granted it, can change this ACL");
+    let denied = || {
+        CLUSTER_AUTHORIZATION_FAILED
+            .because("this role may not pass the privilege on, or another role has granted it")
+    };
     done.map_err(|error| {
         if error.code() == Some(crate::call::TOPIC_AUTHORIZATION_FAILED) { denied() } else { error }
     })?;
@@ -216,6 +230,13 @@ async fn add(call: &Call, acl: Acl, granted: &mut BTreeSet<Acl>) -> Result<()> {
     }
     let why = "Describe and Create come only with another operation on the resource, in the same request";
     if granted.contains(&pair) { Ok(()) } else { Err(Code::INVALID_REQUEST.because(why)) }
+}
+
+async fn remove(call: &Call, acl: &Acl) -> Result<()> {
+    if acl.operation == ALL && all(call, acl.kind, Some(&acl.name)).await?.contains(acl) {
+        return Err(Code::INVALID_REQUEST.because("this is the owner; change it with OWNER TO"));
+    }
+    change(call, acl, true).await
 }
 
 fn acl_of(asked: &AclCreation) -> Result<Acl> {
@@ -259,10 +280,7 @@ pub(crate) async fn delete(
         call.charge(ACL_BYTES)?;
         let (found, mut matching_acls) = (filter!(asked).apply(call).await, Vec::new());
         for acl in found.iter().flatten() {
-            let deleted = match acl.operation {
-                ALL => Err(Code::INVALID_REQUEST.because("this is the owner; change it with OWNER TO")),
-                _ => change(call, acl, true).await,
-            };
+            let deleted = remove(call, acl).await;
             matching_acls.push(message!(DeleteAclsMatchingAcl {
                 error_code: call.code(&deleted, TIMED_OUT),
                 error_message: why(&deleted),

@@ -99,7 +99,7 @@ async fn given(call: &Call, kind: i8, name: &str) -> Result<Settings> {
             .collect()),
         BROKER if name.is_empty() => broker_settings::given(call).await,
         BROKER => {
-            Err(Code::INVALID_REQUEST.because("brokers have no settings of their own; change their default"))
+            Err(Code::INVALID_REQUEST.because("brokers have no settings of their own; change their default, which is the cluster setting kafka_topic_defaults"))
         }
         _ => Err(Code::INVALID_REQUEST.because("only topics and brokers have settings here")),
     }

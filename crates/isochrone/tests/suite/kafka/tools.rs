@@ -45,6 +45,20 @@ fn acl(kind: i8, name: &str, operation: i8) -> create_acls_request::AclCreation 
     })
 }
 
+/// Deletes those of `ann`, and gives the error code of each.
+fn delete(client: &mut Client, name: Option<&str>, operation: i8) -> Vec<i16> {
+    let filter = message!(delete_acls_request::DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: name.map(text),
+        principal_filter: Some(text("User:ann")),
+        host_filter: None,
+        operation: operation,
+        permission_type: 1,
+    });
+    let deleted = client.call(message!(DeleteAclsRequest { filters: vec![filter] })).filter_results.remove(0);
+    deleted.matching_acls.iter().map(|acl| acl.error_code).collect()
+}
+
 fn commit(client: &mut Client, group: &str) -> i16 {
     let topics =
         vec![message!(OffsetCommitRequestTopic { name: text("t"), partitions: vec![Default::default()] })];
@@ -91,19 +105,16 @@ async fn acls_are_the_grants_of_sql() {
             ["t User:* 4", "t User:ann 3", "t User:root 2", "g User:ann 3", "g User:root 2"]
         );
         check(&sql, "SELECT has_table_privilege('ann', 'topics.t', 'SELECT') => t").await;
-        let filter = message!(delete_acls_request::DeleteAclsFilter {
-            resource_type_filter: 1,
-            resource_name_filter: None,
-            principal_filter: Some(text("User:ann")),
-            host_filter: None,
-            operation: 1,
-            permission_type: 1,
-        });
-        let deleted =
-            root.call(message!(DeleteAclsRequest { filters: vec![filter] })).filter_results.remove(0);
-        assert_eq!(Vec::from_iter(deleted.matching_acls.iter().map(|acl| acl.error_code)), [0, 0]);
+        assert_eq!(delete(&mut root, None, 1), [0, 0]);
         check(&sql, "SELECT has_table_privilege('ann', 'topics.t', 'SELECT') => f").await;
     }
+    run(&sql, "CREATE USER bob; ALTER TOPIC t OWNER TO bob").await;
+    let mut bob = node.client_of(dir.path(), "bob").await;
+    assert_eq!(
+        (create(&mut bob, vec![acl(TOPIC, "t", ALL)]), delete(&mut bob, Some("t"), ALL)),
+        (vec![0], vec![0])
+    );
+    check(&sql, "SELECT has_table_privilege('ann', 'topics.t', 'SELECT, DELETE') => f").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
