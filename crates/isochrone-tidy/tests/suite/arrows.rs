@@ -38,7 +38,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("log", "base kv types jobs"),
     ("catalog", "base env kv types sched syntax jobs log"),
     ("gateway", "base placement env kv types auth sched syntax jobs log topics catalog"),
-    ("kafka", "base env net kv types auth syntax topics catalog gateway"),
+    ("kafka", "base placement env net kv types auth syntax topics catalog gateway"),
     ("plan", "base kv types syntax catalog"),
     ("changes", "base kv types sched syntax jobs log topics catalog gateway plan"),
     ("pg-catalog", "base placement kv types sched syntax jobs log topics catalog gateway plan"),
