@@ -63,7 +63,7 @@ fn topics_catch_up_in_parts_through_crashes_and_partitions() {
 }
 
 #[test]
-#[ignore = "soak"]
+#[ignore = "soak: fresh seeds, under all faults"]
 fn topics_and_keys_catch_up_in_parts_under_all_faults() {
     let workloads = [Workload::Topics, Workload::Keys].into();
     let wanted = Wanted { workloads, rates: [(Fault::Flush, 1)].into(), ..Wanted::all() };
