@@ -4,8 +4,9 @@
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/catch_up.py [--mb 3000] [--missed-mb 600]
 
 Three nodes take random records of 1 KiB into one partition. One of them is down for the last part, which is more
-than the log keeps. It may then copy a third more than it has missed. The data goes to $TMPDIR, which must be on
-a disk with room for about four times --mb. Needs iproute2, kcat, confluent-kafka and psycopg.
+than the log keeps. It may then copy a third more than it has missed, or 64 MB more if that is larger. The data
+goes to $TMPDIR, which must be on a disk with room for about four times --mb.
+Needs iproute2, kcat, confluent-kafka and psycopg.
 """
 
 import argparse
