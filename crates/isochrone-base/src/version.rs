@@ -151,6 +151,10 @@ pub const CONSUMER_PROTOCOL: u32 = 4;
 pub const TOPIC_SETTINGS: u32 = 4;
 /// A password is also kept for SCRAM-SHA-512.
 pub const SCRAM_SHA_512: u32 = 4;
+/// Integer keys fill the pages of `ctid` as parallel readers expect.
+pub const CTID_PAGES: u32 = 4;
+/// There are jobs that export tables, and gateways write the files of each other's exports.
+pub const EXPORTS: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

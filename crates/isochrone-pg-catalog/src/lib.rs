@@ -38,6 +38,7 @@ mod policies;
 mod postgres_18;
 mod privileges;
 mod relations;
+mod relpages;
 mod replication;
 mod roles;
 mod routines;

@@ -65,6 +65,7 @@ fn table_class(s: &Source, table: &TableDescriptor) -> Row {
         relhasindex: table.named_indexes().next().is_some(),
         relreplident: if kind == "v" { "n" } else { table.replication.identity.letter() },
         reltuples: known_rows(s, table).unwrap_or(-1.0) as f32,
+        relpages: known_rows(s, table).map_or(0, |rows| crate::relpages::of(s, table, rows)),
         relhassubclass: s.names.snapshot.has_children(table.oid),
         relispartition: table.partition_of().is_some(),
         relpartbound: table.partition_of().map(|_| node("BOUND", table.oid, 0)),

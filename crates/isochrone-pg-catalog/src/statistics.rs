@@ -21,7 +21,7 @@ const LOAD_TIME_MAX_NS: u64 = 2_000_000_000;
 /// Loads the stored statistics of the tables that a query asks about, if it shows any.
 pub(crate) async fn load(s: &Source<'_>) -> Result<(), Error> {
     if !matches!(s.table.name, "pg_stats" | "pg_statistic")
-        && s.place("reltuples").or(s.place("n_live_tup")).is_none()
+        && s.place("reltuples").or(s.place("relpages")).or(s.place("n_live_tup")).is_none()
     {
         return Ok(());
     }

@@ -64,6 +64,7 @@ pub(crate) fn is_leakproof(e: &Expr) -> bool {
                     || from.ty.is_string() && e.ty == Type::Text)
             }
             Call(..) if crate::scalar::collated::collator_of(e).is_some() => false,
+            Call(..) if crate::bind::ctid_ranges::is_bound(e) => false,
             Call(..) => !is_session_value(e) && !is_near_now(e),
             _ => true,
         })

@@ -1,11 +1,12 @@
 //! `ctid`, which is a row's primary key as a `tid` ([`isochrone_types::scalars::packed::tid`]).
 //!
-//! Conditions on it become conditions on the key, so that the rows are looked up.
+//! Conditions on it become conditions on the key, so that the rows are looked up. `ctid_ranges` does the
+//! same for comparisons by order.
 
 use isochrone_base::version::SCHEMA_FEATURES;
 use isochrone_catalog::rows::narrow;
 use isochrone_types::key::{decode_key, encode_key};
-use isochrone_types::scalars::packed::tid::{self, Address};
+use isochrone_types::scalars::packed::tid::{self, Address, Numbering};
 use isochrone_types::{Datum, Error, Packed, Type, upgrade};
 
 use super::Binder;
@@ -20,22 +21,22 @@ fn types_of(key: &[Expr]) -> Vec<Type> {
     key.iter().map(|column| column.ty).collect()
 }
 
-fn short_tid(key: &[Datum], types: &[Type]) -> Option<Datum> {
+fn short_tid(key: &[Datum], types: &[Type], numbering: Numbering) -> Option<Datum> {
     match types {
-        [only] if only.is_integer() => tid::of_integer(key[0].as_i64()?),
+        [only] if only.is_integer() => numbering.short(key[0].as_i64()?),
         _ => None,
     }
 }
 
 /// The n-th column of the key that has this tid. NULL if no key of these types has it.
-fn key_column(tid: &Datum, types: &[Type], n: usize) -> Result<Datum, Error> {
-    let column = match (tid::address(tid)?, types) {
+fn key_column(tid: &Datum, types: &[Type], n: usize, numbering: Numbering) -> Result<Datum, Error> {
+    let column = match (numbering.address(tid)?, types) {
         _ if tid.is_null() => None,
-        (Address::Integer(key), [only]) if only.is_integer() => narrow(Datum::Int8(key), *only),
+        (Address::Integer(Some(key)), [only]) if only.is_integer() => narrow(Datum::Int8(key), *only),
         (Address::Integer(_), _) => None,
         (Address::Key(mut rest), _) => {
             let key: Option<Vec<_>> = types.iter().map(|ty| decode_key(ty, false, &mut rest).ok()).collect();
-            let key = key.filter(|key| rest.is_empty() && short_tid(key, types).is_none());
+            let key = key.filter(|key| rest.is_empty() && short_tid(key, types, numbering).is_none());
             key.map(|mut key| key.swap_remove(n))
         }
     };
@@ -50,11 +51,13 @@ fn column_of(tid: Expr, key: &[Expr], n: usize) -> Expr {
         n + 1,
         Vec::from_iter(types.iter().map(Type::to_string)).join(", ")
     );
-    computed(&name, vec![tid], types[n], move |args, _| key_column(&args[0], &types, n))
+    computed(&name, vec![tid], types[n], move |args, cx| {
+        key_column(&args[0], &types, n, cx.settings.tids.numbering())
+    })
 }
 
 /// The key columns of an expression that is a `ctid`.
-fn key_of(e: &Expr) -> Option<&[Expr]> {
+pub(super) fn key_of(e: &Expr) -> Option<&[Expr]> {
     match &e.kind {
         Kind::Call(f, key) if matches!(&**f, Function::Session(name, _) if name == NAME) => Some(key),
         _ => None,
@@ -67,7 +70,8 @@ fn first_column_among(key: &[Expr], tids: Expr) -> Option<Expr> {
     let array = element.array_of().filter(|array| array.element() == Some(element))?;
     let values = computed("keys", vec![tids], array, move |args, cx| {
         let Datum::Array(tids) = &args[0] else { return Ok(Datum::Null) };
-        let column = |tid: &Datum| cx.settings.interrupt.check().and_then(|()| key_column(tid, &types, 0));
+        let (interrupt, numbering) = (&cx.settings.interrupt, cx.settings.tids.numbering());
+        let column = |tid: &Datum| interrupt.check().and_then(|()| key_column(tid, &types, 0, numbering));
         Ok(Datum::array(element, tids.items.iter().map(column).collect::<Result<Vec<_>, _>>()?))
     });
     let operands = Box::new([key[0].clone(), values]);
@@ -79,7 +83,7 @@ fn known(tids: Expr) -> Expr {
     let ty = tids.ty;
     computed("known", vec![tids], ty, |args, _| {
         let tids = if let Datum::Array(array) = &args[0] { &array.items[..] } else { args };
-        tids.iter().filter(|tid| !tid.is_null()).try_for_each(|tid| tid::address(tid).map(drop))?;
+        tids.iter().filter(|tid| !tid.is_null()).try_for_each(|tid| tid::place_of(tid).map(drop))?;
         Ok(args[0].clone())
     })
 }
@@ -94,7 +98,7 @@ fn refuse_unknown_handles(e: &mut Expr) {
         return;
     }
     if let Kind::InSet(_, tids) = &e.kind
-        && let Some(unknown) = tids.values.iter().find(|tid| tid::address(tid).is_err())
+        && let Some(unknown) = tids.values.iter().find(|tid| tid::place_of(tid).is_err())
     {
         *e = known(Expr::constant(unknown.clone(), TID)).null_test();
         return;
@@ -112,17 +116,18 @@ impl Binder<'_> {
         self.markers.has_ctid.set(true);
         let types = types_of(&key);
         let store = self.catalog.names().map(|names| std::sync::Arc::downgrade(names.db.store()));
-        computed(NAME, key, TID, move |key, _| {
+        computed(NAME, key, TID, move |key, cx| {
+            let numbering = cx.settings.tids.numbering();
             if key.iter().any(Datum::is_null) {
                 return Ok(Datum::Null);
-            } else if let Some(short) = short_tid(key, &types) {
+            } else if let Some(short) = short_tid(key, &types, numbering) {
                 return Ok(short);
             } else if store.iter().filter_map(|s| s.upgrade()).any(|s| !s.has_version(SCHEMA_FEATURES)) {
                 return Err(upgrade::unsupported("ctid of such a primary key"));
             }
             let mut encoded = Vec::new();
             key.iter().zip(&types).try_for_each(|(value, ty)| encode_key(value, ty, false, &mut encoded))?;
-            Ok(tid::wide(&encoded))
+            Ok(numbering.wide(key[0].as_i64().filter(|_| types[0].is_integer()), &encoded))
         })
     }
 
@@ -131,8 +136,9 @@ impl Binder<'_> {
         if !self.markers.has_ctid.get() {
             return condition;
         }
-        let (mut conjuncts, mut rewritten) = (Vec::new(), Vec::new());
+        let mut conjuncts = Vec::new();
         condition.into_conjuncts(&mut conjuncts);
+        let mut rewritten = super::ctid_ranges::implied(&conjuncts);
         for mut conjunct in conjuncts {
             if let Some(on_key) = self.on_key(&conjunct) {
                 rewritten.extend(on_key);

@@ -80,10 +80,9 @@ impl Binder<'_> {
                 self.col_expr(*col);
             }
         }
+        let member = location_columns(table).map(|[member, _]| Expr::col(cols[member], Type::Oid));
         let value = match name {
-            "tableoid" if let Some([member, _]) = location_columns(table) => {
-                return Ok(Some(Expr::col(cols[member], Type::Oid)));
-            }
+            "tableoid" if member.is_some() => return Ok(member),
             "tableoid" => oid,
             // A child's own key may have further columns. The hash in front keeps their order from showing.
             "ctid" if self.needs_member_keys(table) => {
@@ -93,6 +92,10 @@ impl Binder<'_> {
                     Ok(Datum::bytes([&isochrone_base::hash::fnv64(key).to_be_bytes()[..], &key[..]].concat()))
                 });
                 return Ok(Some(self.ctid(vec![id])));
+            }
+            // Each member numbers its own rows, and clients change rows by `ctid` alone.
+            "ctid" if table.has_row_id() && self.has_relatives(table) => {
+                return Ok(Some(self.ctid([key, vec![member.unwrap_or(oid)]].concat())));
             }
             "ctid" => return Ok(Some(self.ctid(key))),
             "xmin" => self.xmin(table, cols),
@@ -107,6 +110,13 @@ impl Binder<'_> {
         let (found, ty) =
             (Expr::new(Kind::IsNull(Box::new(first.clone())), Type::Bool).negated(true), value.ty);
         Ok(Some(Expr::new(Kind::Case(vec![(found, value)], None), ty)))
+    }
+
+    /// Is it a parent, a partition or a child?
+    fn has_relatives(&self, table: &TableDescriptor) -> bool {
+        table.is_partitioned()
+            || !table.inheritance.parents.is_empty()
+            || self.catalog.names().is_some_and(|names| names.snapshot.has_children(table.oid))
     }
 
     /// Is it a parent whose own key may not tell the rows of a child apart?

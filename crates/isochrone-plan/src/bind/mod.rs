@@ -27,6 +27,7 @@ mod collation;
 mod conflict;
 mod containers;
 mod ctid;
+pub(crate) mod ctid_ranges;
 mod defined;
 mod derivation;
 mod dml;

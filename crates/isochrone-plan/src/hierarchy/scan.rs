@@ -50,8 +50,14 @@ impl Planner<'_, '_> {
         let Rel::Table { table, cols, alias } = rel else { unreachable!("it is called for hierarchies") };
         self.binder.cols[cols[cols.len() - 2] as usize].name = "tableoid".into();
         self.binder.cols[cols[cols.len() - 1] as usize].name = "row_key".into();
-        let hidden =
-            Vec::from_iter(cols.iter().zip(&table.columns).filter(|(_, c)| c.hidden).map(|(col, _)| *col));
+        // A condition on a hidden column goes to the members only if each of them stores that column.
+        let catalog = self.binder.hierarchies()?;
+        let is_stored = |col: ColId, column| {
+            predicates.iter().any(|p| p.refers_to(&[col]))
+                && catalog.subtree(table.oid).iter().all(|member| position_in(member, column).is_some())
+        };
+        let hidden = cols.iter().zip(&table.columns).filter(|(col, c)| c.hidden && !is_stored(**col, *c));
+        let hidden = Vec::from_iter(hidden.map(|(col, _)| *col));
         crate::scalar::filter::cheap_first(&mut predicates);
         // A condition may be the guard of a later one.
         let mut is_guarded = false;

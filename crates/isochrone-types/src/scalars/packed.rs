@@ -140,10 +140,12 @@ impl Packed {
             Packed::PgLsn => {
                 text.split_once('/').and_then(|(high, low)| Some(hex(high, 8)? << 32 | hex(low, 8)?))
             }
-            Packed::Tid => trimmed.strip_prefix('(').and_then(|t| {
-                let (block, item) = t.strip_suffix(')')?.split_once(',')?;
+            // PostgreSQL passes over what stands around the parentheses, and DuckDB puts quotes there.
+            Packed::Tid => trimmed.split_once('(').and_then(|(before, t)| {
+                let (block, item) =
+                    t.split_once(')').filter(|_| !before.contains([',', ')']))?.0.split_once(',')?;
                 let block = block.trim().parse::<i64>().ok().filter(|n| (-1 << 31..1 << 32).contains(n))?;
-                Some((block as u64) << 16 | u64::from(item.trim().parse::<u16>().ok()?))
+                Some(u64::from(block as u32) << 16 | u64::from(item.trim().parse::<u16>().ok()?))
             }),
             Packed::Xid | Packed::Xid8 | Packed::Cid => match trimmed.strip_prefix("0x") {
                 Some(digits) => hex(digits, 16),
