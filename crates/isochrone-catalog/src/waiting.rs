@@ -13,6 +13,8 @@ pub enum WaitingCall {
     Size(&'static str),
     /// `isochrone.leader_of`.
     LeaderOf,
+    /// `isochrone.key_ranges`, whose rows come as an array of records.
+    KeyRanges,
     /// A function of the global log, by its name.
     Log(&'static str),
     /// A function on topics, by its name.
@@ -55,6 +57,7 @@ impl WaitingCall {
             WaitingCall::Advisory(_) => "pg_advisory",
             WaitingCall::Sleep => "pg_sleep",
             WaitingCall::LeaderOf => "isochrone.leader_of",
+            WaitingCall::KeyRanges => "isochrone.key_ranges",
             WaitingCall::InOrder => "",
             WaitingCall::UserName { of_session: true } => "session_user",
             WaitingCall::UserName { of_session: false } => "current_user",

@@ -28,7 +28,7 @@ use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, Interrupt, Settings, Type};
 
 /// Rounds of the search. Ranges that are still open then are not counted.
-const ROUNDS_MAX: usize = 48;
+pub(crate) const ROUNDS_MAX: usize = 48;
 /// Bytes of the rows that are kept, and their part of a statement's memory. Past either, half of them go.
 const KEPT_BYTES_MAX: usize = 16 << 20;
 const KEPT_PART: usize = 8;
@@ -56,9 +56,13 @@ impl Effort {
 type Block = Vec<(Key, Vec<u8>)>;
 
 /// A fixed sequence of coin tosses (xorshift).
-struct Coin(u64);
+pub(crate) struct Coin(u64);
 
 impl Coin {
+    pub(crate) fn new() -> Coin {
+        Coin(0x9e37_79b9_7f4a_7c15)
+    }
+
     fn toss(&mut self) -> bool {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -67,7 +71,7 @@ impl Coin {
     }
 
     /// Keeps one of each two neighbours.
-    fn halve<T>(&mut self, items: &mut Vec<T>) {
+    pub(crate) fn halve<T>(&mut self, items: &mut Vec<T>) {
         let (mut first, mut keep) = (false, false);
         items.retain(|_| {
             first = !first;
@@ -86,6 +90,20 @@ fn middle(low: &[u8], high: &[u8]) -> Key {
     let (from, to) = (number(low), number(high));
     let key = [&high[..shared], &(from + (to - from).div_ceil(2)).to_be_bytes()].concat();
     key.min(high.to_vec())
+}
+
+/// Reads the last row of a range. Returns it, and the range in two halves if it has room for several rows.
+pub(crate) async fn divide(txn: &mut dyn KvTxn, range: KeyRange) -> Result<(Page, Vec<KeyRange>), Error> {
+    let tail = txn.peek_scan(&range, ScanOptions { reverse: true, rows_max: 1 }).await.map_err(kv_error)?;
+    let halves = match tail.rows.first() {
+        Some((last, _)) if range.start[..] < last[..] => {
+            let cut = middle(&range.start, last);
+            vec![KeyRange { start: range.start, end: cut.clone() }, KeyRange { start: cut, end: range.end }]
+        }
+        Some(_) => vec![range],
+        None => Vec::from_iter(tail.rest.clone()),
+    };
+    Ok((tail, halves))
 }
 
 fn block_bytes(block: &Block) -> usize {
@@ -118,7 +136,7 @@ async fn search(
     memory: &mut Account,
 ) -> Result<(Vec<Block>, f64), Error> {
     let bytes_max = KEPT_BYTES_MAX.min(memory.budget().share() / KEPT_PART);
-    let mut coin = Coin(0x9e37_79b9_7f4a_7c15);
+    let mut coin = Coin::new();
     let mut ranges = vec![index_range(table.table_id, 0)];
     let (mut blocks, mut bytes): (Vec<Block>, usize) = (Vec::new(), 0);
     // Each row that is read stands for `weight` rows. Of the blocks that are read, one in 2^`skips` is kept.
@@ -142,18 +160,9 @@ async fn search(
                 memory.set(bytes)?;
             }
             let Some(rest) = page.rest else { continue };
-            let tail =
-                txn.peek_scan(&rest, ScanOptions { reverse: true, rows_max: 1 }).await.map_err(kv_error)?;
+            let (tail, halves) = divide(txn, rest).await?;
             ends.note(&tail);
-            match tail.rows.first() {
-                Some((last, _)) if rest.start[..] < last[..] => {
-                    let cut = middle(&rest.start, last);
-                    ranges.push(KeyRange { start: rest.start, end: cut.clone() });
-                    ranges.push(KeyRange { start: cut, end: rest.end });
-                }
-                Some(_) => ranges.push(rest),
-                None => ranges.extend(tail.rest),
-            }
+            ranges.extend(halves);
             tokio::task::yield_now().await;
         }
         if ranges.len() > effort.ranges_max {

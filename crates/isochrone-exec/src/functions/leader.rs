@@ -48,7 +48,7 @@ fn key_columns(table: &TableDescriptor) -> impl Iterator<Item = &ColumnDescripto
         .filter(|column| !column.hidden || table.is_by_row())
 }
 
-fn require_all_keys(names: &Names, table: &TableDescriptor) -> Result<(), Error> {
+pub(super) fn require_all_keys(names: &Names, table: &TableDescriptor) -> Result<(), Error> {
     let columns = Vec::from_iter(key_columns(table).map(|column| column.id));
     if !names.snapshot.allows_columns(names.role, table.oid, "r", &columns) {
         return Err(names.no_privilege(table.oid, Kind::Table));

@@ -2,6 +2,7 @@
 
 pub(crate) mod backends;
 pub(crate) mod crosstab;
+pub(crate) mod key_ranges;
 pub(crate) mod large_objects;
 pub(crate) mod leader;
 pub(crate) mod privileges;

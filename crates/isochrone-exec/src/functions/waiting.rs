@@ -53,6 +53,7 @@ pub(crate) async fn run(call: WaitingCall, args: Vec<Datum>, x: &mut Exec<'_>) -
         WaitingCall::Acl => return Box::pin(crate::functions::privileges::acl(&args, x)).await,
         WaitingCall::Size(name) => return Box::pin(crate::functions::size::call(name, &args, x)).await,
         WaitingCall::LeaderOf => return Box::pin(crate::functions::leader::call(&args, x)).await,
+        WaitingCall::KeyRanges => return Box::pin(crate::functions::key_ranges::call(&args, x)).await,
         WaitingCall::Backend(call) => {
             let names = x.catalog.names().ok_or_else(no_session)?;
             return Box::pin(crate::functions::backends::call(call, &args, names, x.activity)).await;

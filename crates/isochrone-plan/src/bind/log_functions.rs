@@ -40,7 +40,9 @@ pub const CONSUME: &str = "isochrone.consume";
 pub const COMMIT_OFFSET: &str = "isochrone.commit_offset";
 /// Names the node that leads a key.
 pub const LEADER_OF: &str = "isochrone.leader_of";
-/// It takes a table, and a value for each column that a key may have.
+/// Divides a table for parallel readers.
+const KEY_RANGES: &str = "isochrone.key_ranges";
+/// [`LEADER_OF`] takes a table, and a value for each column that a key may have.
 const LEADER_OF_ARGS: [Type; 33] = {
     let mut args = [Text; 33];
     args[0] = Type::Regclass;
@@ -53,6 +55,7 @@ impl Function {
         match self.name {
             PUBLISH | CONSUME | COMMIT_OFFSET => WaitingCall::Topic(self.name),
             LEADER_OF => WaitingCall::LeaderOf,
+            KEY_RANGES => WaitingCall::KeyRanges,
             name => WaitingCall::Log(name),
         }
     }
@@ -107,6 +110,18 @@ const FUNCTIONS: &[Function] = &[
     function(CONSUME, (3, 3), &[Text, Text, Int8], isochrone_catalog::topics::COLUMNS),
     function(COMMIT_OFFSET, (4, 4), &[Text, Text, Int4, Int8], &[("", Void)]),
     function(LEADER_OF, (1, LEADER_OF_ARGS.len()), &LEADER_OF_ARGS, &[("", Int4)]),
+    function(
+        KEY_RANGES,
+        (2, 2),
+        &[Type::Regclass, Int4],
+        &[
+            ("part", Int4),
+            ("predicate", Text),
+            ("estimated_rows", Int8),
+            ("node", Int4),
+            ("sql_address", Text),
+        ],
+    ),
     function("pg_logical_emit_message", (3, 3), &[Bool, Text, Text], &[("", LSN)]),
     function("pg_replication_origin_create", (1, 1), &[Text], &[("", Oid)]),
     function("pg_replication_origin_drop", (1, 1), &[Text], &[("", Void)]),
