@@ -39,7 +39,7 @@ pub use extra_checks::{ExtraCheck, ExtraChecks};
 use frequent::Frequent;
 pub use listed::Listed;
 use table::find;
-pub use table::{HISTORICAL_READS, SEED, SERVER_VERSION, SERVER_VERSION_NUM};
+pub use table::{HISTORICAL_READS, READ_TIMESTAMP, SEED, SERVER_VERSION, SERVER_VERSION_NUM};
 use units::{parse_ms, parse_real};
 pub use users::Definer;
 pub use words::{Freshness, UNCOMMITTED, isolation_name, parse_isolation};

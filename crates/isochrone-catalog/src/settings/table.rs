@@ -18,7 +18,7 @@ pub(super) use self::diagnostics::LOG_LEVELS;
 use std::sync::LazyLock;
 
 pub use client::SEED;
-pub use own::HISTORICAL_READS;
+pub use own::{HISTORICAL_READS, READ_TIMESTAMP};
 pub use server::{SERVER_VERSION, SERVER_VERSION_NUM};
 
 use super::definition::Setting;

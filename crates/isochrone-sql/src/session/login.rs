@@ -1,7 +1,7 @@
 //! The checks and the first settings of a session whose client has authenticated.
 
 use isochrone_catalog::grants::Kind;
-use isochrone_catalog::settings::Settings;
+use isochrone_catalog::settings::{READ_TIMESTAMP, Settings};
 use isochrone_types::{Error, SqlState};
 
 use super::Session;
@@ -93,6 +93,9 @@ impl Session {
     ) -> Result<(), Error> {
         self.settings.admit_role(&self.txn.catalog().roles, name, Some(value))?;
         self.settings.set_initial(name, value)?;
+        if Settings::canonical_name(name) == Some(READ_TIMESTAMP) {
+            self.txn.always_read_at(value)?;
+        }
         self.settings.set_source(name, source);
         self.settings.changed(&self.txn);
         Ok(())

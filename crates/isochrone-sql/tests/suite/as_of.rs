@@ -7,6 +7,50 @@ async fn now(c: &mut Client) -> String {
 }
 
 #[tokio::test]
+async fn read_timestamp_holds_for_a_whole_session() {
+    let db = database();
+    let mut c = Client::new(&db).await;
+    c.ok("create table t (a int primary key); insert into t values (1); create sequence s").await;
+    c.ok("create role r login; grant select on t to r; alter role r set allow_historical_reads = off").await;
+    let then = now(&mut c).await;
+    c.ok("insert into t values (2); alter table t add b int").await;
+    assert_eq!(c.rows("table t").await.len(), 2);
+    let later = now(&mut c).await;
+
+    let mut past = Client::new(&db).await;
+    past.session.set_at_login("read_timestamp", &then).unwrap();
+    let steps = ["prepare q as table t", "begin", "commit and chain", "rollback", "reset all", "select 1"];
+    for step in steps {
+        past.ok(step).await;
+        assert_eq!(past.rows("table t").await, ["1"], "{step}");
+        assert_eq!(past.rows("execute q").await, ["1"], "{step}");
+    }
+    for (refused, code) in [
+        ("insert into t values (3)", "25006"),
+        ("create table u ()", "25006"),
+        ("select nextval('s')", "25006"),
+        ("set read_timestamp = ''", "55P02"),
+        (format!("select * from t as of system time {later}").as_str(), "0A000"),
+        ("begin read write", "42601"),
+    ] {
+        assert!(past.run(refused).await.contains(code), "{refused}");
+    }
+    past.ok(&format!("rollback; begin as of system time {later}")).await;
+    assert_eq!(past.rows("table t").await.len(), 2);
+    past.ok("commit; discard plans").await;
+    assert_eq!(past.rows("table t").await, ["1"]);
+
+    assert!(c.run(&format!("alter role r set read_timestamp = '{then}'")).await.contains("55P02"));
+    let mut restricted = Client::login(&db, "r", "isochrone").await;
+    for value in ["soon", "-1s", "2999-01-01"] {
+        let refusal = restricted.session.set_at_login("read_timestamp", value).unwrap_err();
+        assert_eq!(refusal.sqlstate.code(), "22023", "{value}");
+    }
+    restricted.session.set_at_login("read_timestamp", &then).unwrap();
+    assert!(restricted.run("table t").await.contains("42501"));
+}
+
+#[tokio::test]
 async fn exact() {
     let db = database();
     let mut c = Client::new(&db).await;

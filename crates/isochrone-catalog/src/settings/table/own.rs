@@ -9,6 +9,8 @@ use crate::settings::units::Unit;
 
 /// The setting that lets a role read the past.
 pub const HISTORICAL_READS: &str = "allow_historical_reads";
+/// The setting by which a client makes its whole session read one moment.
+pub const READ_TIMESTAMP: &str = "read_timestamp";
 
 pub(super) const CATEGORIES: &[Category] = &[("Isochrone", ISOCHRONE)];
 
@@ -27,6 +29,7 @@ const ISOCHRONE: &[Setting] = &[
         .context(Backend),
     integer("pushdown_after_rows", "128", 0..=MAX, "How many rows a scan reads before pushdown starts."),
     string("read_freshness", "strong", "How stale reads may be.").check(checks::freshness),
+    string(READ_TIMESTAMP, "", "The moment that all transactions of the session read.").context(Backend),
     real(
         "trace_sample_rate",
         TRACE_RATE_DEFAULT,

@@ -55,6 +55,8 @@ pub(crate) struct Transaction {
     overrides_defaults: bool,
     /// AS OF SYSTEM TIME as it was written, and the timestamp that it meant then.
     as_of: Option<(AsOf, Timestamp)>,
+    /// `read_timestamp`, which is that of every transaction that asks for no other.
+    session_as_of: Option<(AsOf, Timestamp)>,
     pub past: PastReads,
     /// They last as long as a moment of the past does.
     stale_reads: Option<Box<StaleReads>>,
@@ -137,6 +139,7 @@ impl Transaction {
             modes: Characteristics::default(),
             overrides_defaults: false,
             as_of: None,
+            session_as_of: None,
             past: PastReads::default(),
             stale_reads: None,
             next: NextTxn::default(),
@@ -215,6 +218,7 @@ impl Transaction {
         if self.is_implicit() {
             settings.set_transaction_time(arrived);
         }
+        settings.eval().tids.begin(self.ctx.db.store().has_version(isochrone_base::version::CTID_PAGES));
         let kv = self.ctx.db.store().begin(options);
         self.ctx.activity.set_transaction(Some(kv.id()));
         self.active = Some(ActiveTxn {

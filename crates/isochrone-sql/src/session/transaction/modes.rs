@@ -4,6 +4,7 @@ use isochrone_catalog::session_state::Characteristics;
 use isochrone_catalog::settings::Settings;
 use isochrone_kv::Isolation;
 use isochrone_pgwire::face::TxnStatus;
+use isochrone_syntax::moment::{Moment, invalid, parse_moment};
 use isochrone_types::{Error, SqlState};
 
 use super::Transaction;
@@ -20,7 +21,22 @@ impl Transaction {
     }
 
     pub fn read_only(&self, settings: &Settings) -> bool {
-        if self.uses_defaults() { settings.default_read_only() } else { self.modes.read_only }
+        if self.uses_defaults() { self.default_read_only(settings) } else { self.modes.read_only }
+    }
+
+    fn default_read_only(&self, settings: &Settings) -> bool {
+        settings.default_read_only() || self.session_as_of.is_some()
+    }
+
+    /// Takes `read_timestamp` at the login. Its sessions are to agree, so a length of time is refused.
+    pub fn always_read_at(&mut self, value: &str) -> Result<(), Error> {
+        self.session_as_of = match (!value.is_empty()).then(|| parse_moment(value)).transpose()? {
+            None => None,
+            Some(at @ Moment::At(_)) => Some((AsOf::Exact(at), at.resolve(self.ctx.db.store().now())?)),
+            Some(Moment::Ago(_)) => return Err(invalid("read_timestamp must be a point in time".to_owned())),
+        };
+        self.as_of = self.session_as_of;
+        Ok(())
     }
 
     pub fn deferrable(&self, settings: &Settings) -> bool {
@@ -35,7 +51,7 @@ impl Transaction {
         Characteristics {
             isolation: settings.default_isolation(),
             uncommitted: settings.default_uncommitted(),
-            read_only: settings.default_read_only(),
+            read_only: self.default_read_only(settings),
             deferrable: settings.default_deferrable(),
         }
     }
@@ -69,7 +85,7 @@ impl Transaction {
     /// Forgets what only the transaction that has ended asked for.
     pub fn reset_modes(&mut self) {
         self.modes = Characteristics { deferrable: false, uncommitted: false, ..self.modes };
-        (self.as_of, self.overrides_defaults) = (None, false);
+        (self.as_of, self.overrides_defaults) = (self.session_as_of, false);
     }
 
     /// SET TRANSACTION: before the first query of the transaction.

@@ -38,7 +38,8 @@ impl Transaction {
         planned: &Planned,
         warn: &mut dyn FnMut(&str),
     ) -> Result<(), Error> {
-        let is_explicit = !self.is_implicit();
+        // A transaction that has a time allows a statement no other, with or without BEGIN.
+        let is_explicit = !self.is_implicit() || self.reads_the_past();
         if let Some(as_of) = planned.as_of {
             let now = self.ctx.db.store().now();
             let (exact, ts) = match as_of {
