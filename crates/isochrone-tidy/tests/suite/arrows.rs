@@ -30,6 +30,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("txn", "base kv env clock shard"),
     ("model", "base env shard"),
     ("types", "base kv"),
+    ("parquet", "base kv types"),
     ("sched", "base env types"),
     ("syntax", "base types"),
     ("auth", "types"),
@@ -44,9 +45,9 @@ const ARROWS: &[(&str, &str)] = &[
     ("pg-catalog", "base placement kv types sched syntax jobs log topics catalog gateway plan"),
     ("exec", "base env kv types sched syntax topics catalog gateway plan changes"),
     ("ddl", "base kv types auth sched syntax jobs topics catalog gateway plan exec"),
-    ("backup", "base env kv types syntax jobs log catalog gateway plan changes ddl"),
+    ("backup", "base env kv types parquet syntax jobs log catalog gateway plan changes ddl"),
     ("sql", "base placement env kv types auth sched syntax pgwire jobs log catalog gateway plan changes \
-             pg-catalog exec ddl backup"),
+             parquet pg-catalog exec ddl backup"),
     ("node", "kv api base placement env clock wal storage consensus net shard txn types"),
     ("test-store", "base env clock storage kv shard txn node"),
     ("host", "base placement env wal storage consensus net shard kv txn log changes types node gateway \
@@ -78,6 +79,7 @@ const FOREIGN: &[(&str, &str)] = &[
     ("ring", "isochrone-backup"),
     ("ring", "isochrone-gateway"),
     ("object_store", "isochrone-server"),
+    ("parquet", "isochrone-parquet"),
     ("num-bigint", "isochrone-types"),
     ("jiff", "isochrone-types"),
     ("rustyline", "isochrone-cli"),
