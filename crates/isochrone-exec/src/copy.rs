@@ -43,6 +43,8 @@ pub struct CopyOptions {
     pub freeze: bool,
     /// Binary rather than text.
     pub binary: bool,
+    /// A Parquet file, which is binary too. [`CopyReader`] and [`CopyWriter`] are not for it.
+    pub parquet: bool,
     /// Of text and csv; `None` is the client's, until [`CopyOptions::resolve`].
     pub encoding: Option<Encoding>,
     /// csv: columns that are always quoted.
@@ -82,6 +84,7 @@ impl Default for CopyOptions {
             escape: b'"',
             freeze: false,
             binary: false,
+            parquet: false,
             encoding: None,
             force_quote: Forced::default(),
             force_null: Forced::default(),
@@ -141,6 +144,19 @@ impl CopyOptions {
                 self.null = String::new();
             }
             Some("binary") => self.binary = true,
+            Some("parquet") => {
+                (self.binary, self.parquet) = (true, true);
+                let applies = |name: &str, value: &str| {
+                    matches!(name, "format" | "freeze")
+                        || name == "on_error" && value.eq_ignore_ascii_case("stop")
+                };
+                if let Some((name, _)) = given.iter().find(|(name, value)| !applies(name, value)) {
+                    return Err(Error::unsupported(format!(
+                        "COPY {} with Parquet",
+                        name.to_ascii_uppercase()
+                    )));
+                }
+            }
             Some(other) => {
                 return Err(Error::invalid_parameter(format!("COPY format \"{other}\" not recognized")));
             }

@@ -34,6 +34,7 @@ use isochrone_syntax::stack::{Depth, Tree};
 use isochrone_types::{Datum, Error, SqlState, Type, fit};
 
 use super::copy_options;
+use super::parquet::ParquetIn;
 use super::values::{Converter, line_of};
 use crate::session::commands::constraints::check_deferred;
 use crate::session::commands::lookup::table_named;
@@ -44,6 +45,9 @@ use crate::session::{Planned, Session};
 
 /// Lines from here on are counted against the session's memory.
 const LONG_LINE_BYTES: usize = 256 << 10;
+
+/// Other tasks get the thread after so many rows of a Parquet file.
+const ROWS_PER_YIELD: u64 = 1_024;
 
 /// Where a column that COPY does not name gets its value.
 enum Fill {
@@ -71,6 +75,8 @@ pub struct CopyIn {
     /// Positions of the columns that the data has.
     columns: Vec<usize>,
     reader: CopyReader,
+    /// Takes the data in place of the reader.
+    parquet: Option<Box<ParquetIn>>,
     fields: Fields,
     converter: Converter,
     header: Option<bool>,
@@ -120,7 +126,7 @@ pub(crate) async fn copy_from(
             format!("cannot copy to {} \"{}\"", table.kind(), table.name),
         ));
     }
-    let names = copied_columns(&table, names)?;
+    let (has_list, names) = (!names.is_empty(), copied_columns(&table, names)?);
     for (i, n) in names.iter().enumerate() {
         if names[..i].contains(n) {
             return Err(Error::new(
@@ -194,6 +200,7 @@ pub(crate) async fn copy_from(
     };
     let n = columns.len();
     let progress = session.ctx.activity.begins_copy(true, table.oid);
+    let parquet = given.parquet.then(|| ParquetIn::new(session, has_list));
     session.copy = Some(Box::new(CopyIn {
         converter: Converter::new(table.clone(), columns.clone(), &options, progress.clone()),
         progress,
@@ -201,6 +208,7 @@ pub(crate) async fn copy_from(
         table,
         columns,
         reader: CopyReader::new(options),
+        parquet,
         fields: Fields::default(),
         header: given.header.then_some(given.header_match),
         way,
@@ -296,15 +304,21 @@ async fn insert_rows(
 impl CopyIn {
     /// Takes some bytes, unless they belong to a line that the session has no room for: the line, and its values.
     pub(crate) fn feed(&mut self, data: &[u8]) -> Result<(), Error> {
+        self.progress.bytes.fetch_add(data.len() as u64, Relaxed);
+        if let Some(file) = &mut self.parquet {
+            return file.spool.append(data);
+        }
         let line = self.reader.waiting() + data.len();
         self.memory.set(if line >= LONG_LINE_BYTES { 2 * line } else { 0 })?;
         self.reader.feed(data);
-        self.progress.bytes.fetch_add(data.len() as u64, Relaxed);
         Ok(())
     }
 
     pub(crate) async fn finish(&mut self, session: &mut Session) -> Result<u64, Error> {
-        self.take_rows(session, true).await?;
+        match self.parquet.take() {
+            Some(file) => Box::pin(self.take_file(session, *file)).await?,
+            None => self.take_rows(session, true).await?,
+        }
         self.write_taken(session, true).await?;
         self.converter.finish(session);
         if let Way::Load { loader, .. } = &self.way {
@@ -350,6 +364,9 @@ impl CopyIn {
     }
 
     pub(crate) async fn take_rows(&mut self, session: &mut Session, finished: bool) -> Result<(), Error> {
+        if self.parquet.is_some() {
+            return Ok(());
+        }
         let names: Vec<String> = self.columns.iter().map(|at| self.table.columns[*at].name.clone()).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let settings = session.settings.eval().clone();
@@ -363,21 +380,49 @@ impl CopyIn {
                 }
                 continue;
             }
-            let Some(values) = self.converter.row(session, &settings, &fields, self.reader.line()).await?
-            else {
-                continue;
-            };
-            if !self.passes_filter(session, &values).map_err(|e| at_line(e, self, 0))? {
-                self.progress.excluded.fetch_add(1, Relaxed);
-                continue;
+            let line = self.reader.line();
+            if let Some(values) = self.converter.row(session, &settings, &fields, line).await? {
+                self.take_values(session, values, line).await?;
             }
-            if self.take_row(session, values).await.map_err(|e| at_line(e, self, 0))? {
-                self.write_taken(session, false).await?;
-            }
-            self.rows += 1;
-            self.progress.rows.store(self.rows, Relaxed);
         }
         self.fields = fields;
+        Ok(())
+    }
+
+    /// Takes all rows of a Parquet file. Errors count them as lines.
+    async fn take_file(&mut self, session: &mut Session, file: ParquetIn) -> Result<(), Error> {
+        let (table, settings) = (self.table.clone(), session.settings.eval().clone());
+        let mut reader = file.open(session, &table, &self.columns)?;
+        for line in 1..u64::MAX {
+            settings.interrupt.check()?;
+            let locate = |e: Error, column: &str| {
+                e.within(&format!("{}, column {column}", line_of(&table.name, line)))
+            };
+            let Some(values) = reader.next_row(&settings, &locate)? else { break };
+            self.take_values(session, values, line).await?;
+            if line.is_multiple_of(ROWS_PER_YIELD) {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn take_values(
+        &mut self,
+        session: &mut Session,
+        values: Vec<Datum>,
+        line: u64,
+    ) -> Result<(), Error> {
+        let locate = |e: Error, copy: &CopyIn| e.within(&line_of(&copy.table.name, line));
+        if !self.passes_filter(session, &values).map_err(|e| locate(e, self))? {
+            self.progress.excluded.fetch_add(1, Relaxed);
+            return Ok(());
+        }
+        if self.take_row(session, values, line).await.map_err(|e| locate(e, self))? {
+            self.write_taken(session, false).await?;
+        }
+        self.rows += 1;
+        self.progress.rows.store(self.rows, Relaxed);
         Ok(())
     }
 
@@ -414,7 +459,12 @@ impl CopyIn {
     }
 
     /// True: enough rows wait for [`CopyIn::write_taken`].
-    async fn take_row(&mut self, session: &mut Session, values: Vec<Datum>) -> Result<bool, Error> {
+    async fn take_row(
+        &mut self,
+        session: &mut Session,
+        values: Vec<Datum>,
+        line: u64,
+    ) -> Result<bool, Error> {
         match &mut self.way {
             Way::Insert(planned) if planned.calls => {
                 let inserted = self.run_copy_step(session, CopyStep::Row, values).await?;
@@ -426,7 +476,7 @@ impl CopyIn {
                 let Pending { rows, lines, bytes } = &mut self.pending;
                 *bytes += values.iter().map(Datum::memory_bytes).sum::<usize>();
                 rows.push(values);
-                lines.push(self.reader.line());
+                lines.push(line);
                 Ok(rows.len() >= ANNOUNCED_KEYS_MAX || *bytes >= AHEAD_BYTES)
             }
             Way::Load { loader, fill, bound } => {

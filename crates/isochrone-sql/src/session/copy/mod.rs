@@ -1,6 +1,7 @@
 //! COPY FROM STDIN and COPY TO STDOUT, and the options of both.
 
 pub(crate) mod from;
+mod parquet;
 pub(crate) mod to;
 mod values;
 

@@ -14,6 +14,7 @@ use isochrone_types::{Datum, Error, SqlState, Type};
 
 use super::copy_options;
 use super::from::copied_columns;
+use super::parquet::ParquetOut;
 use crate::session::Session;
 use crate::session::commands::lookup::table_named;
 use crate::session::utility::inner_query;
@@ -47,6 +48,12 @@ pub(crate) async fn copy_to(
     let columns = portal.columns().ok_or_else(|| Error::unsupported("COPY of a query without rows"))?;
     let types: Vec<Type> = columns.iter().map(|c| c.ty).collect();
     let names: Vec<String> = columns.iter().map(|c| c.name.clone()).collect();
+    if options.parquet {
+        session.settings.share_names(&session.txn);
+        let mut file = ParquetOut::begin(session, names.into_iter().zip(types).collect(), oid, sink)?;
+        Box::pin(session.run_query(&mut portal, 0, &mut file)).await?;
+        return Ok(Outcome::Complete(format!("COPY {}", file.finish()?)));
+    }
     let mut writer = CopyWriter::new(options.resolve(&names, session.settings.eval())?, types);
     if options.binary { sink.copy_out_binary(names.len()) } else { sink.copy_out(names.len()) }?;
     let mut out = Vec::new();
