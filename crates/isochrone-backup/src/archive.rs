@@ -99,7 +99,9 @@ pub(crate) struct Archive {
     random: Arc<dyn Random>,
 }
 
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+pub(crate) async fn compute<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
     tokio::task::spawn_blocking(work)
         .await
         .map_err(|_| Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is going down"))

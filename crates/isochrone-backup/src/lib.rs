@@ -1,4 +1,4 @@
-//! BACKUP and RESTORE, as jobs that any gateway can resume.
+//! BACKUP, RESTORE and EXPORT, as jobs that any gateway can resume.
 //!
 //! Invariants
 //!   GL8  A job has its effect in one step, the manifest or the transaction that shows the database, and has it once. An attempt
@@ -13,6 +13,7 @@ mod checkpoint;
 mod cipher;
 mod etcd;
 mod expiry;
+mod export;
 pub mod health;
 pub mod install;
 pub mod job;
@@ -39,6 +40,7 @@ use isochrone_types::Error;
 use crate::attempt::take_up;
 use crate::job::{Job, key};
 
+pub use export::{Exported, Exports};
 pub use request::{Listed, Request};
 pub use restore::Restored;
 pub use rewind::Rewind;

@@ -21,9 +21,9 @@ use crate::near_commits::NEAR;
 use crate::schedule::{Schedule, interval_us};
 
 /// Between two looks at a job that its first attempt has not finished. Any node may take it over.
-const POLL: Duration = Duration::from_millis(50);
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 /// `max_rate` if none is given, in MiB a second.
-const RATE_DEFAULT: u64 = 64;
+pub(crate) const RATE_DEFAULT: u64 = 64;
 
 /// A statement on a directory of backups, and who runs it.
 pub struct Request<'a> {
@@ -57,8 +57,7 @@ impl Request<'_> {
     /// The job and its passphrase.
     fn job(&self, names: &Names) -> Result<(Job, Option<String>), Error> {
         let (Backup { task, location, options, .. }, now) = (self.statement, names.db.store().now());
-        let url = location.0.split_once('?').filter(|_| !location.0.starts_with('/'));
-        let (location, query) = url.unwrap_or((&location.0, ""));
+        let (location, query) = crate::storage::split_query(&location.0);
         let mut job = Job {
             id: names.db.env().random.next_u64() >> 1,
             location: location.to_owned(),
@@ -78,6 +77,7 @@ impl Request<'_> {
                     (true, schedule.cluster, Some(now));
             }
             BackupTask::Show | BackupTask::Verify => job.options.only_verifies = true,
+            BackupTask::Export(_) => return Err(Error::internal("an export is no backup")),
             BackupTask::Cluster => {
                 (job.target, job.options.cluster, job.options.matches_roles) =
                     ("the cluster".into(), true, true);

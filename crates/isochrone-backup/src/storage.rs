@@ -16,6 +16,11 @@ pub trait Storage: Send + Sync {
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Vec<u8>>>;
     /// Makes or replaces a file, durably and in one step.
     fn put<'a>(&'a self, name: &'a str, content: Vec<u8>) -> BoxFuture<'a, io::Result<()>>;
+    /// As [`Storage::put`], where several nodes may write the file at once, each with its own `token`, and where
+    /// other programs read all files. What a crash leaves has a name that they pass over.
+    fn publish<'a>(&'a self, name: &'a str, content: Vec<u8>, _token: u64) -> BoxFuture<'a, io::Result<()>> {
+        self.put(name, content)
+    }
     /// As [`Storage::put`], if the file still has the content `old`, or for `None` does not exist. Says
     /// whether it has done so. Of two calls with the same `old`, at most one succeeds.
     fn swap<'a>(
@@ -61,6 +66,21 @@ impl Storage for Directory {
         Box::pin(async { tokio::task::spawn_blocking(write).await? })
     }
 
+    fn publish<'a>(&'a self, name: &'a str, content: Vec<u8>, token: u64) -> BoxFuture<'a, io::Result<()>> {
+        let (disk, dir, path) = (self.disk.clone(), self.path.clone(), self.path.join(name));
+        let write = move || {
+            let hidden = dir.join(format!(".{token:016x}.tmp"));
+            disk.create_dir_all(&dir)?;
+            let file = disk.open(&hidden, OpenMode::CreateNew)?;
+            file.write_all_at(&content, 0)
+                .and_then(|()| file.sync_data())
+                .and_then(|()| disk.rename(&hidden, &path))
+                .inspect_err(|_| _ = disk.remove(&hidden))?;
+            disk.sync_dir(&dir)
+        };
+        Box::pin(async { tokio::task::spawn_blocking(write).await? })
+    }
+
     fn swap<'a>(
         &'a self,
         name: &'a str,
@@ -98,6 +118,11 @@ impl Storage for Directory {
         let (disk, path) = (self.disk.clone(), self.path.join(name));
         Box::pin(async { tokio::task::spawn_blocking(move || disk.remove(&path)).await? })
     }
+}
+
+/// A path, or a URL without its query; and that query, which may have secrets.
+pub(crate) fn split_query(location: &str) -> (&str, &str) {
+    location.split_once('?').filter(|_| !location.starts_with('/')).unwrap_or((location, ""))
 }
 
 /// Reaches nothing yet.

@@ -64,7 +64,7 @@ use tracing::{debug, warn};
 
 use self::freezes::Wanted;
 use crate::database::Database;
-use crate::messages::{Answer, Message};
+use crate::messages::{Answer, EXPORT, Message, VERSION};
 use crate::new_labels::Place;
 
 pub use freezes::Freezes;
@@ -229,6 +229,11 @@ impl Gateway for DatabaseGateway {
             }
             if crate::sessions::is_request(&message) {
                 return crate::sessions::answer(&db, message).await;
+            }
+            if message.starts_with(&[VERSION, EXPORT]) {
+                let exporter =
+                    db.exporter.get().and_then(Weak::upgrade).ok_or("the node writes no exports")?;
+                return exporter.answer(message).await.map_err(|e| e.to_string());
             }
             db.told(from, message).await.map(Answer::encode)
         })

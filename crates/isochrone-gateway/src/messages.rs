@@ -28,6 +28,8 @@ use crate::new_labels::{NEW_LABELS_MAX, Place};
 
 /// Version of the encoding written today.
 pub const VERSION: u8 = 1;
+/// The kind of the requests that go to [`crate::services::Exporter`] (cluster version 4).
+pub const EXPORT: u8 = 96;
 /// Tables one message may name; more are refused.
 pub const TABLES_MAX: usize = 10_000;
 

@@ -1,17 +1,23 @@
 //! The layers below a gateway. A function that needs none of the gateway's own state takes only these.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
-use isochrone_base::version;
+use isochrone_base::{Bytes, version};
 use isochrone_catalog::store::version_key;
 use isochrone_env::{Env, Timer};
 use isochrone_jobs::Jobs;
-use isochrone_kv::KvStore;
+use isochrone_kv::{BoxFuture, KvStore};
 use isochrone_log::Log;
 use isochrone_topics::Topics;
 use isochrone_types::{EPOCH_2000_US, Error, upgrade};
 
 use crate::etcd::KeyStore;
+
+/// Writes files for the exports of other gateways.
+pub trait Exporter: Send + Sync {
+    /// Answers a request of the kind [`crate::messages::EXPORT`].
+    fn answer(self: Arc<Self>, request: Bytes) -> BoxFuture<'static, Result<Bytes, Error>>;
+}
 
 /// The store, and what other crates build on it.
 pub struct Services {
@@ -22,6 +28,8 @@ pub struct Services {
     pub(crate) topics: Option<Arc<Topics>>,
     /// The keys of etcd's API, on a node that has a log.
     pub keys: OnceLock<Arc<dyn KeyStore>>,
+    /// Set by the front end that runs exports.
+    pub exporter: OnceLock<Weak<dyn Exporter>>,
 }
 
 impl Services {
@@ -34,6 +42,7 @@ impl Services {
             jobs,
             topics,
             keys: OnceLock::new(),
+            exporter: OnceLock::new(),
         }
     }
 

@@ -25,6 +25,8 @@ pub enum Space {
     Expired = b'e',
     /// Table ids whose rows are cleared, or about to be.
     Gone = b'g',
+    /// Timestamps whose versions are kept for a job.
+    Hold = b'h',
     /// The number that identifies the cluster.
     SystemId = b'i',
     /// Backups and restores.
@@ -35,7 +37,7 @@ pub enum Space {
     Undone = b'n',
     /// Replication origins.
     Origin = b'o',
-    /// What running backups have stored so far.
+    /// What running backups and exports have stored so far.
     Checkpoint = b'p',
     /// Table ids that a commit has retired, until they are listed as kept or dropped.
     Retiring = b'q',
@@ -49,6 +51,8 @@ pub enum Space {
     Subscription = b'u',
     /// Online rewrites of tables.
     Rewrite = b'w',
+    /// Exports.
+    Export = b'x',
     /// The zones of pinned storage that the catalog does not account for.
     Detached = b'z',
 }

@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use isochrone_base::codec::Reader;
-use isochrone_base::{Bytes, KeyRange, Timestamp, keyspace};
+use isochrone_base::codec::{Reader, put_ts};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, keyspace, version};
 use isochrone_jobs::claims;
 use isochrone_jobs::state::{self, Space};
 use isochrone_kv::{self as kv, KvStore, Lock};
@@ -30,12 +30,29 @@ const LAGGING_US: u64 = 15_000_000;
 /// GL6: no GC threshold may pass this. The caller looks at its clock before it asks.
 pub async fn protected(store: &dyn KvStore) -> Result<Timestamp, Error> {
     let (slots, now) = (Slot::all(store).await?, store.now());
-    Ok(slots
-        .iter()
-        .filter(|slot| slot.is_reserved(now))
-        .map(|slot| slot.position.prev())
-        .min()
-        .unwrap_or(Timestamp::MAX))
+    let reserved = slots.iter().filter(|slot| slot.is_reserved(now));
+    let mut lowest = reserved.map(|slot| slot.position.prev()).min().unwrap_or(Timestamp::MAX);
+    if store.has_version(version::EXPORTS) {
+        for (_, row) in Space::Hold.rows(store, &[]).await? {
+            let mut r = Reader::new(row);
+            let (ts, until) = (r.ts()?, r.ts()?);
+            lowest = if until >= now { lowest.min(ts) } else { lowest };
+        }
+    }
+    Ok(lowest)
+}
+
+/// The row that keeps the state at `ts` readable for a job, until it is released or `until` has passed. A
+/// collection under way may miss it. It needs [`version::EXPORTS`].
+pub fn hold(job: u64, ts: Timestamp, until: Timestamp) -> (Key, Bytes) {
+    let mut row = Vec::new();
+    [ts, until].into_iter().for_each(|ts| put_ts(&mut row, ts));
+    (Space::Hold.key(job.to_be_bytes()), row.into())
+}
+
+/// Removes a job's [`hold`].
+pub async fn release(store: &dyn KvStore, job: u64) -> Result<(), Error> {
+    state::update(store, &Space::Hold.key(job.to_be_bytes()), |_| Ok(None)).await
 }
 
 /// Is the catalog of that moment gone? Then no reader can begin there.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use isochrone_backup::{BackupOptions, Backups, OpenSession};
+use isochrone_backup::{BackupOptions, Backups, Exports, OpenSession};
 use isochrone_catalog::snapshot::FIRST_DATABASE;
 use isochrone_changes::publisher::Dial;
 use isochrone_ddl::indexes::vector_index::VectorMaintenance;
@@ -44,6 +44,7 @@ pub struct Frontend {
     pub(crate) is_encrypted: bool,
     pub(crate) dial: Option<Dial>,
     pub(crate) backups: Arc<Backups>,
+    pub(crate) exports: Arc<Exports>,
     subscriptions: Arc<Subscriptions>,
     change_topics: Arc<ChangeTopics>,
     index_builds: Arc<IndexBuilds>,
@@ -94,13 +95,16 @@ impl Frontend {
         let db = Database::new(store, env, name, isochrone_pg_catalog::registry, &Languages);
         let frontend = Arc::new_cyclic(|this| {
             let this = WeakFrontend(this.clone());
+            let is_encrypted = options.backups.encrypted_at_rest;
+            let backups = Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups));
             Frontend {
                 db: db.clone(),
                 plans: PlanCache::default(),
                 reports: Default::default(),
-                is_encrypted: options.backups.encrypted_at_rest,
+                is_encrypted,
                 dial: options.dial,
-                backups: Arc::new(Backups::new(db.clone(), this.clone().session_opener(), options.backups)),
+                exports: Exports::new(backups.clone()),
+                backups,
                 subscriptions: Arc::new(Subscriptions(this.clone())),
                 change_topics: Arc::new(ChangeTopics(this.clone())),
                 migration: Arc::new(Migration::new(this.clone())),
@@ -116,6 +120,7 @@ impl Frontend {
         db.jobs().register(&frontend.rewrites);
         db.jobs().register(&frontend.migration);
         db.jobs().register(&frontend.vector_maintenance);
+        db.jobs().register(&frontend.exports);
         frontend
     }
 

@@ -1,19 +1,20 @@
-//! Backups and their schedules, RESTORE, and PURGE.
+//! Backups and their schedules, RESTORE, EXPORT and PURGE.
 
 use std::collections::BTreeSet;
 
 use isochrone_backup::schedule::{self, Schedule};
-use isochrone_backup::{JobSession, Listed, Request, Rewind};
+use isochrone_backup::{Exported, JobSession, Listed, Request, Rewind};
 use isochrone_base::Timestamp;
 use isochrone_changes::Consumer;
 use isochrone_gateway::dropped::{self, Dropped};
 use isochrone_kv::BoxFuture;
-use isochrone_syntax::ast::{Backup, BackupTask, Expr, ExprKind, Literal, Recovery, Utility};
+use isochrone_syntax::ast::{Backup, BackupTask, Expr, ExprKind, Literal, ObjectName, Recovery, Utility};
 use isochrone_syntax::moment::{Moment, number};
 use isochrone_syntax::name::Name;
 use isochrone_types::{Datum, EPOCH_2000_US, Error, Interval, SqlState, Type};
 
 use crate::session::authorize::check_administration;
+use crate::session::commands::lookup::table_named;
 use crate::session::context::SessionContext;
 use crate::session::ddl::{Job, ddl_step};
 use crate::session::report::Reporter;
@@ -38,6 +39,9 @@ pub(crate) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
                 ("bytes", Int8),
                 ("job", Text),
             ],
+            BackupTask::Export(_) => {
+                &[("job", Text), ("as_of", Text), ("files", Int8), ("rows", Int8), ("bytes", Int8)]
+            }
             _ => &[("job", Text), ("as_of", Text), ("bytes", Int8)],
         },
         Utility::Recovery(Recovery::ShowSchedules) => &[
@@ -66,7 +70,8 @@ fn length(us: u64) -> Datum {
 
 fn moment(time: &Expr, tag: &str) -> Result<Moment, Error> {
     match AsOf::new(time)? {
-        AsOf::Exact(moment) if tag == "RESTORE" => Ok(moment),
+        AsOf::Exact(moment) if matches!(tag, "RESTORE" | "EXPORT") => Ok(moment),
+        _ if tag == "EXPORT" => Err(Error::unsupported("this AS OF SYSTEM TIME in EXPORT")),
         _ => Err(Error::unsupported("this AS OF SYSTEM TIME in BACKUP or RESTORE")),
     }
 }
@@ -88,7 +93,8 @@ fn backup_row(Listed { job, full, restorable: [from, upto], files, bytes }: List
 
 /// A statement on a directory of backups.
 pub(crate) async fn run_backup(session: &mut Session, statement: &Backup) -> Result<Reply, Error> {
-    let tag = match statement.task {
+    let tag = match &statement.task {
+        BackupTask::Export(tables) => return run_export(session, statement, tables).await,
         BackupTask::Backup { .. } => "BACKUP",
         BackupTask::Schedule(_) => "CREATE SCHEDULE",
         BackupTask::Show => "SHOW",
@@ -114,6 +120,23 @@ pub(crate) async fn run_backup(session: &mut Session, statement: &Backup) -> Res
     let job = request.run().await?;
     job.warnings.iter().flatten().for_each(|text| session.warn(SqlState::WARNING, text));
     let row = vec![job.id.to_string().into(), job.as_of.to_string().into(), Datum::Int8(job.done as i64)];
+    Ok((tag, Some(vec![row])))
+}
+
+async fn run_export(
+    session: &mut Session,
+    statement: &Backup,
+    tables: &[ObjectName],
+) -> Result<Reply, Error> {
+    let tag = "EXPORT";
+    check_administration(session, tag)?;
+    let moment = statement.as_of.as_ref().map(|time| moment(time, tag)).transpose()?;
+    let names = session.consumer()?.names;
+    let tables = tables.iter().map(|name| table_named(&names, name)).collect::<Result<Vec<_>, _>>()?;
+    let (job, as_of, Exported { files, rows, bytes }) =
+        session.ctx.frontend.exports.run(statement, names.snapshot.database, &tables, moment).await?;
+    let mut row: Vec<Datum> = vec![job.to_string().into(), as_of.to_string().into()];
+    row.extend([files, rows, bytes].map(|n| Datum::Int8(n as i64)));
     Ok((tag, Some(vec![row])))
 }
 

@@ -86,6 +86,9 @@ pub(crate) async fn cancel_job(session: &mut Session, id: u64) -> Result<&'stati
     check_administration(session, tag)?;
     let error = Error::new(SqlState::QUERY_CANCELED, "the job was canceled");
     let store = &**session.ctx.db.store();
+    if session.ctx.frontend.exports.cancel(id, &error).await? {
+        return Ok(tag);
+    }
     match isochrone_ddl::bulk::online::Record::find(store, id).await? {
         Some(rewrite) => rewrite.abort(store, &error).await.map(|_| tag),
         None => isochrone_backup::job::Job::fail(store, id, &error).await.map(|_| tag),

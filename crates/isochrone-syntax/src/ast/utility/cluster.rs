@@ -54,7 +54,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A statement on a directory of backups.
+/// A statement on a directory of backups, or an export.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Backup {
     pub task: BackupTask,
@@ -79,6 +79,8 @@ pub enum BackupTask {
     Database(Ident),
     /// RESTORE TABLE, with old and new names.
     Tables(Vec<(ObjectName, ObjectName)>),
+    /// EXPORT TABLE.
+    Export(Vec<ObjectName>),
 }
 
 #[derive(Clone, PartialEq, Debug)]

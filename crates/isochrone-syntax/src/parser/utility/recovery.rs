@@ -1,4 +1,4 @@
-//! Backups and their schedules, RESTORE, and PURGE.
+//! Backups and their schedules, RESTORE, EXPORT and PURGE.
 
 use isochrone_types::{Error, SqlState};
 
@@ -8,8 +8,8 @@ use crate::parser::{Parser, Result};
 impl Parser<'_> {
     /// Gives `None` without moving if another kind of statement comes next.
     pub(super) fn recovery(&mut self) -> Result<Option<Utility>> {
-        let statement = if self.is_any(&["backup", "restore", "create schedule", "show backups in", "verify"])
-        {
+        let verbs = ["backup", "restore", "create schedule", "show backups in", "verify", "export"];
+        let statement = if self.is_any(&verbs) {
             // A syntax error keeps its position, but does not quote what may be a secret.
             return self.backup().map(Some).map_err(|mut error| {
                 if error.sqlstate == SqlState::SYNTAX_ERROR {
@@ -31,7 +31,8 @@ impl Parser<'_> {
     }
 
     fn backup(&mut self) -> Result<Utility> {
-        let verbs = ["backup", "create schedule", "show backups in", "verify backups in", "restore"];
+        let verbs =
+            ["backup", "create schedule", "show backups in", "verify backups in", "restore", "export"];
         let mut task = match self.expect_any(&verbs)? {
             "backup" => {
                 BackupTask::Backup { cluster: self.backup_scope()?, incremental: self.eat("latest in") }
@@ -41,6 +42,12 @@ impl Parser<'_> {
                 self.expect("for backup")?;
                 let (cluster, (every, full_every, starting)) = (self.backup_scope()?, Default::default());
                 BackupTask::Schedule(BackupSchedule { name, cluster, every, full_every, starting })
+            }
+            "export" => {
+                self.expect("table")?;
+                let tables = self.short_list(Self::object_name)?;
+                self.expect("into")?;
+                BackupTask::Export(tables)
             }
             "show backups in" => BackupTask::Show,
             "verify backups in" => BackupTask::Verify,

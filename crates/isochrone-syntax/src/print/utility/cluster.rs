@@ -88,6 +88,7 @@ impl Display for Backup {
             BackupTask::Schedule(s) => {
                 write!(f, "CREATE SCHEDULE {} FOR BACKUP{} INTO", s.name, when(s.cluster, " CLUSTER"))?
             }
+            BackupTask::Export(tables) => write!(f, "EXPORT TABLE {} INTO", commas(tables))?,
             BackupTask::Show => f.write_str("SHOW BACKUPS IN")?,
             BackupTask::Verify => f.write_str("VERIFY BACKUPS IN")?,
             BackupTask::Cluster => f.write_str("RESTORE CLUSTER FROM")?,

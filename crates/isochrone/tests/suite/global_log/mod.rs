@@ -1,6 +1,7 @@
 //! The global log, through real processes. Tests that need PostgreSQL 15 skip where none is installed.
 
 mod backup;
+mod export;
 mod journals;
 mod migrate;
 mod reading;

@@ -163,3 +163,25 @@ async fn a_backup_outlasts_a_minute_of_errors() {
     .await;
     assert_eq!(answer(&client, "TABLE u").await, "7");
 }
+
+#[tokio::test]
+async fn an_export_goes_to_a_bucket_and_tells_no_secret() {
+    let ((address, objects), (_dir, _server, client)) = (start_bucket().await, start().await);
+    run(&client, "CREATE TABLE \"t é\" AS SELECT 7 AS n; CREATE TABLE back (n int)").await;
+    let query = format!("AWS_ENDPOINT=http://{address}&AWS_SECRET_ACCESS_KEY=SECRET&AWS_ACCESS_KEY_ID");
+    let export = |key| format!("EXPORT TABLE \"t é\" INTO 's3://b/dir?{query}={key}'");
+    let message = refusal(&client, &export("unknown")).await;
+    assert!(message.contains("InvalidAccessKeyId") && !message.contains("SECRET"), "{message}");
+    run(&client, &export("known")).await;
+    assert_eq!(answer(&client, &export("known")).await, "58P02");
+    let description = "SELECT description FROM isochrone.jobs WHERE kind = 'export'";
+    assert_eq!(answer(&client, description).await, "public.t é into s3://b/dir");
+    let mut objects = objects.lock().unwrap().clone();
+    let folder = "/b/dir/public.t%4020%C3%A9";
+    let file = objects.remove(&format!("{folder}/part-00000-00000.parquet"));
+    assert_eq!(
+        Vec::from_iter(objects.into_keys()),
+        ["/b/dir/_export", "/b/dir/_manifest.json", &format!("{folder}/_SUCCESS")]
+    );
+    assert_eq!(export::load(&client, "back", file.unwrap()).await, 1);
+}
