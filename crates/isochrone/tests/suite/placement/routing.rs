@@ -7,6 +7,8 @@ async fn every_node_names_the_leader_of_a_key() {
     let nodes = Nodes::start(4).await;
     for statement in [
         "CREATE TABLE orders (tenant int, id int, PRIMARY KEY (tenant, id))",
+        // Three nodes remain for three replicas, so the balancer has no choice.
+        "ALTER TABLE orders CONFIGURE ZONE USING constraints = '[-zone=z1]'",
         "INSERT INTO orders VALUES (1, 1), (2, 1), (2, 2)",
         "ALTER TABLE orders SPLIT AT VALUES (2, 1)",
         "CREATE TABLE parts (tenant text PRIMARY KEY) PARTITION BY LIST (tenant)",
@@ -29,9 +31,9 @@ async fn every_node_names_the_leader_of_a_key() {
 
     // The tenant's prefix lies before the split, and all its rows behind it.
     let right = "FROM isochrone.placement WHERE start_key LIKE '%/2/1'";
-    nodes.until(1, &format!("SELECT state, cardinality(voters::int[]) {right}"), "in place|3").await;
+    nodes.until(1, &format!("SELECT state, voters {right}"), "in place|{2,3,4}").await;
     let shard = nodes.sql(1, &format!("SELECT shard {right}")).await;
-    for voter in nodes.sql(1, &format!("SELECT unnest(voters::int[]) {right}")).await.split("; ") {
+    for voter in 2..=4 {
         // Each attempt repeats the transfer, which a move that was planned before may undo.
         let both = format!(
             "ALTER SHARD {shard} TRANSFER LEADER TO {voter};
