@@ -61,6 +61,7 @@ table() {
   row debezium 20 binary debezium
   both migrate-pagila 20 binary migrate_pagila
   both migrate-gitea 30 binary migrate_gitea
+  row reports 20 binary reports
   row security 15 binary security
   row deployment 20 binary deployment
   row drills 20 binary judge drills
@@ -339,6 +340,14 @@ migrate_pagila() {
 migrate_gitea() {
   need micromamba
   judge migrate/move --seed "$seed" --gitea
+}
+
+# These come without their dependencies, so the list has Spark's py4j.
+reports() {
+  debian java default-jdk-headless
+  install_debian libpostgresql-jdbc-java
+  engines=$(installed wheel duckdb==1.5.5 duckdb-extension-postgres-scanner==1.5.5 pyspark==4.3.0 py4j==0.10.9.9)
+  PYTHONPATH=$engines judge reports/engines
 }
 
 security() {
