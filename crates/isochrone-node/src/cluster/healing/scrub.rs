@@ -19,10 +19,17 @@ use crate::services::error;
 
 /// Longest wait for a checkpoint to be logged.
 const CHECKPOINT_WAIT_MAX: Duration = Duration::from_millis(1_500);
-/// Longest wait for a replica's hash.
-const HASH_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Longest wait for the hash of an empty replica.
+const HASH_WAIT_BASE: Duration = Duration::from_secs(60);
+/// Bytes a second that even a busy node hashes, although it reads them twice.
+const HASH_RATE_MIN: u64 = 4 << 20;
 /// Longest wait for a replica to apply the checkpoint.
 const APPLY_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Longest wait for the hash of a replica of this size. One that takes longer is not compared.
+fn hash_wait_max(bytes: u64) -> Duration {
+    HASH_WAIT_BASE + Duration::from_secs(bytes / HASH_RATE_MIN)
+}
 
 /// The checksum that a majority of the voters has. `sums` are those of all members, in order. Learners have no
 /// say, because they are filled from the leader and would confirm its damage.
@@ -55,13 +62,18 @@ impl Cluster {
                 .checked_rem(round.len())
                 .map(|at| round.swap_remove(at).0);
             if let Some(shard) = next.and_then(|id| self.local.shards().get(id)) {
-                self.compare(&descriptor(shard.meta())).await;
+                let (at, usage) = (descriptor(shard.meta()), shard.usage());
+                let bytes = match usage.measured {
+                    Some(bytes) => Some(bytes + usage.written),
+                    None => tried("measuring a shard", on_disk(move || shard.measure()).await).map(|m| m.0),
+                };
+                self.compare(&at, bytes).await;
             }
         }
     }
 
-    /// One row for each replica, with or without a vote.
-    pub(in crate::cluster) async fn compare(&self, shard: &Descriptor) -> Vec<Compared> {
+    /// One row for each replica, with or without a vote. `bytes` is the shard's size, if it is known.
+    pub(in crate::cluster) async fn compare(&self, shard: &Descriptor, bytes: Option<u64>) -> Vec<Compared> {
         let (key, members) = (&shard.founding_key, &shard.members.all());
         let mut found: Vec<_> = members
             .iter()
@@ -75,8 +87,9 @@ impl Cluster {
         let Some(number) = tried("a checkpoint", logged.inspect_err(|_| self.router.mark_stale(key))) else {
             return found;
         };
+        let wait_max = hash_wait_max(bytes.unwrap_or(0));
         let answers =
-            self.order_all::<u64>(members.clone(), &Call::Checksum(shard.shard, number), HASH_WAIT_MAX).await;
+            self.order_all::<u64>(members.clone(), &Call::Checksum(shard.shard, number), wait_max).await;
         let sums: Vec<Option<u64>> = answers.into_iter().map(|(_, sum)| sum.ok()).collect();
         let majority = sum_of_most_voters(&shard.members, &sums);
         if sums.iter().flatten().min() != sums.iter().flatten().max() {
@@ -121,6 +134,15 @@ mod tests {
     use isochrone_base::NodeId;
 
     use super::*;
+
+    #[test]
+    fn the_wait_for_a_hash_grows_with_the_shard() {
+        assert_eq!(hash_wait_max(0), Duration::from_secs(60));
+        for bytes in [1 << 30, 1 << 40, u64::MAX] {
+            let twice_from_a_slow_disk = Duration::from_secs(bytes / (10 << 20) * 2);
+            assert!(hash_wait_max(bytes) > twice_from_a_slow_disk, "{bytes}");
+        }
+    }
 
     #[test]
     fn learners_neither_make_a_majority_nor_prevent_one() {

@@ -382,7 +382,7 @@ impl Placement for Cluster {
         Box::pin(async {
             let mut all = Vec::new();
             for shard in self.survey().await?.shards {
-                all.extend(self.compare(&shard.at).await);
+                all.extend(self.compare(&shard.at, shard.bytes).await);
             }
             Ok(all)
         })
