@@ -44,6 +44,14 @@ impl Extensions {
     }
 }
 
+/// A token that was valid when it was checked. Its role may still be refused.
+pub struct ValidToken {
+    /// The role that it names.
+    pub role: u32,
+    /// Its tag, if a use would move its end far enough to be noted.
+    to_extend: Option<Tag>,
+}
+
 /// Makes and checks the tokens of logins. A token names a role and its first end, and is signed together with
 /// the role's verifier. So every node takes it, until it ends or the password changes. As in etcd, a use
 /// extends it at the node that sees the use (ADR 124).
@@ -76,9 +84,9 @@ impl Tokens {
         format!("{}.{ends}.{}", role.oid, String::from_iter(tag.iter().map(|byte| format!("{byte:02x}"))))
     }
 
-    /// The role of a valid token, which is extended by this use. A stream that `was_admitted` with the token
-    /// goes on whatever its end is, but not with another password.
-    pub fn admit(&self, token: &str, roles: &Roles, now: i64, was_admitted: bool) -> Option<u32> {
+    /// Checks a token, and does not extend it. A stream that `was_admitted` with the token goes on whatever
+    /// its end is, but not with another password.
+    pub fn check(&self, token: &str, roles: &Roles, now: i64, was_admitted: bool) -> Option<ValidToken> {
         let mut parts = token.splitn(3, '.');
         let (role, mut ends) = (roles.0.get(&parts.next()?.parse().ok()?)?, parts.next()?.parse().ok()?);
         let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
@@ -89,13 +97,15 @@ impl Tokens {
         if is_due(ends) {
             ends = read(&self.extensions).ends.get(&tag).copied().unwrap_or(ends);
         }
-        if ends <= now && !was_admitted {
-            return None;
-        }
-        if is_due(ends) {
+        (ends > now || was_admitted)
+            .then(|| ValidToken { role: role.oid, to_extend: is_due(ends).then_some(tag) })
+    }
+
+    /// Notes that a client was let in with this token.
+    pub fn extend(&self, token: &ValidToken, now: i64) {
+        if let Some(tag) = token.to_extend {
             write(&self.extensions).note_use(tag, now);
         }
-        Some(role.oid)
     }
 }
 
@@ -185,6 +195,14 @@ mod tests {
 
     const APP: u32 = 20_000;
 
+    impl Tokens {
+        fn admit(&self, token: &str, roles: &Roles, now: i64, was_admitted: bool) -> Option<u32> {
+            let valid = self.check(token, roles, now, was_admitted)?;
+            self.extend(&valid, now);
+            Some(valid.role)
+        }
+    }
+
     fn roles_with(verifier: &str) -> Roles {
         let role = RoleDescriptor { verifier: Some(verifier.into()), ..RoleDescriptor::new(APP, "app") };
         let mut roles = Roles::default();
@@ -220,6 +238,14 @@ mod tests {
         assert_eq!(tokens.admit(&idle, &roles, now, false), None);
         assert_eq!(tokens.admit(&busy, &roles, now + TOKEN_LIFE_US, false), None);
         assert_eq!(tokens.admit(&busy, &roles, now + TOKEN_LIFE_US, true), Some(APP));
+    }
+
+    #[test]
+    fn a_token_that_is_only_checked_ends() {
+        let (tokens, roles) = (Tokens::with_key(b"key"), roles_with("one"));
+        let token = tokens.issue(&roles.0[&APP], 0);
+        assert!(tokens.check(&token, &roles, TOKEN_LIFE_US - 1, false).is_some());
+        assert!(tokens.check(&token, &roles, TOKEN_LIFE_US, false).is_none());
     }
 
     #[test]

@@ -12,7 +12,7 @@ use isochrone_auth::password::Verifier;
 use isochrone_catalog::roles::{NOBODY, Roles, SUPERUSER};
 use isochrone_etcd::messages::{AuthenticateRequest, Permission};
 use isochrone_etcd::{AuthAnswer, AuthCall, Client, Code, Error, Grants, Result};
-use isochrone_gateway::etcd::Tokens;
+use isochrone_gateway::etcd::{Tokens, ValidToken};
 use isochrone_kv::BoxFuture;
 use isochrone_net::tls::{Channel, Port};
 use isochrone_net::{Origin, Security};
@@ -104,7 +104,7 @@ pub(super) struct Call {
     token: Option<HeaderValue>,
     /// A web page may have caused the request. Then neither its machine nor its browser's certificate counts.
     is_from_a_page: bool,
-    /// Its token was valid once. A stream outlasts its token, but not its password.
+    /// Its token was accepted once. A stream outlasts its token, but not its password.
     was_admitted: AtomicBool,
 }
 
@@ -136,14 +136,13 @@ impl Call {
         self.connection.origin.trusted && !self.is_from_a_page && !root::is_enabled(roles)
     }
 
-    /// The role of a token, if it is valid. That of SQL's `root` is not while the port has another or none.
-    async fn holder_of(&self, token: &HeaderValue, roles: &Roles) -> Result<Option<u32>> {
+    /// The token, if it is valid. That of SQL's `root` is not while the port has another or none.
+    async fn check(&self, token: &HeaderValue, roles: &Roles) -> Result<Option<ValidToken>> {
         let (logins, token) = (&self.connection.logins, token.to_str().unwrap_or_default());
         let (tokens, token) = (logins.tokens().await?, token.strip_prefix("Bearer ").unwrap_or(token));
         let now = logins.frontend.now();
-        let role = tokens.admit(token, roles, now, self.was_admitted.load(Ordering::Relaxed));
-        self.was_admitted.fetch_or(role.is_some(), Ordering::Relaxed);
-        Ok(role.filter(|role| {
+        let valid = tokens.check(token, roles, now, self.was_admitted.load(Ordering::Relaxed));
+        Ok(valid.filter(|ValidToken { role, .. }| {
             roles.0[role].valid_until.is_none_or(|until| until > now)
                 && (*role != SUPERUSER || root::is_shared(roles))
         }))
@@ -160,19 +159,24 @@ impl Call {
             return Err(Error::new(Code::UNAUTHENTICATED, "the certificate is revoked"));
         }
         let certified = || roles.named(subject?.role.as_deref()?);
-        let proved = match &self.token {
-            Some(token) => match self.holder_of(token, &roles).await? {
+        let (proved, valid) = match &self.token {
+            Some(token) => match self.check(token, &roles).await? {
                 None if !self.is_open(&roles) => return Err(Error::INVALID_TOKEN),
                 // A script that has disabled authentication goes on with its token, also after it has deleted
                 // the user.
-                holder => holder,
+                valid => (valid.as_ref().map(|token| token.role), valid),
             },
-            None => certified().filter(|_| !self.is_from_a_page),
+            None => (certified().filter(|_| !self.is_from_a_page), None),
         };
         let role = proved.or_else(|| self.is_open(&roles).then_some(SUPERUSER)).ok_or(Error::USER_EMPTY)?;
         let is_root_at_the_port = self.token.is_some() && root::is_separate(&roles, role);
         if !roles.0[&role].has("login") && !is_root_at_the_port {
             return Err(Error::PERMISSION_DENIED);
+        }
+        // This follows all refusals, so that a token which is of no use ends.
+        if let Some(token) = valid {
+            logins.tokens().await?.extend(&token, logins.frontend.now());
+            self.was_admitted.store(true, Ordering::Relaxed);
         }
         self.connection.log_in(role, &roles);
         let needs_token = self.token.is_some() && !self.is_open(&roles);
