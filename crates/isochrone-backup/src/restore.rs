@@ -283,7 +283,7 @@ impl Attempt {
                     table.table_id = ids.get(&table.table_id).copied().unwrap_or(0);
                     table.indexes.retain(|index| index.state == IndexState::Public);
                     if let Some(topic) = &mut table.topic {
-                        // Its partitions know no producer that is older.
+                        // Its partitions know no producer that is older, and its offsets are idle only from now.
                         Arc::make_mut(topic).created_ms = (self.db.store().now().micros() / 1_000) as i64;
                     }
                     row = codec::encode_table(table).into();

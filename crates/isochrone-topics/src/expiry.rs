@@ -2,7 +2,8 @@
 //!
 //! An offset expires when it has been idle for that long: nobody has committed it, and its group has had no
 //! members, or none that subscribes to its topic. Commits store no time. A sweep marks an offset when it first
-//! finds it idle, and the next commit replaces it with one that has no mark.
+//! finds it idle, and the next commit replaces it with one that has no mark. A restore counts as a commit: it
+//! gives the topic a new time of creation, and marks from before that time do not count.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +24,7 @@ fn swept(offset: &Offset, group: &Group, topic: &Topic, now_ms: i64, retention: 
     let generation = if group.members.is_empty() { group.generation } else { -1 };
     let idle = match offset.idle {
         _ if group.may_read(topic) => None,
-        Some(idle) if idle.generation == generation => Some(idle),
+        Some(idle) if idle.generation == generation && idle.since_ms >= topic.created_ms => Some(idle),
         _ => Some(Idle { since_ms: now_ms, generation }),
     };
     let has_expired = idle.is_some_and(|idle| now_ms - idle.since_ms >= retention.as_millis() as i64);
@@ -103,11 +104,25 @@ mod tests {
     use super::*;
     use crate::groups::Member;
 
+    fn topic_from(created_ms: i64) -> Topic {
+        let config = isochrone_kv::topic_config::Config::parse(&[]).unwrap();
+        Topic { id: 7, name: "t".into(), partitions: 1, created_ms, has_source: false, config }
+    }
+
+    #[test]
+    fn a_restored_offset_gets_the_whole_retention_again() {
+        let sweep = |offset: &Offset, created_ms, now_ms| {
+            swept(offset, &Group::default(), &topic_from(created_ms), now_ms, Duration::from_millis(10))
+        };
+        let saved = sweep(&Offset::default(), 0, 100).unwrap();
+        let restored = sweep(&saved, 5_000, 5_000).unwrap();
+        assert_eq!(sweep(&restored, 5_000, 5_009).as_ref(), Some(&restored));
+        assert_eq!(sweep(&restored, 5_000, 5_010), None);
+    }
+
     #[test]
     fn only_an_offset_that_stays_idle_expires() {
-        let config = isochrone_kv::topic_config::Config::parse(&[]).unwrap();
-        let topic =
-            Topic { id: 7, name: "t".into(), partitions: 1, created_ms: 0, has_source: false, config };
+        let topic = topic_from(0);
         let sweep =
             |offset: &Offset, group: &Group, ms| swept(offset, group, &topic, ms, Duration::from_millis(10));
         let subscribed = |topic: &'static [u8]| {
