@@ -57,4 +57,4 @@ pub use log::{Aborted, ChangePosition, Entry, Isolation, Leader, Log, Page, Prod
 pub use maintenance::Directory;
 pub use partition::{Appended, Partition, Producing};
 pub use service::Topics;
-pub use topic::{Topic, check_name};
+pub use topic::{TOPIC_NAME_BYTES_MAX, Topic, check_name};

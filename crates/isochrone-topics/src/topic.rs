@@ -5,7 +5,8 @@ use isochrone_kv::topic_config::Config;
 
 use crate::error::{Code, Result};
 
-const NAME_BYTES_MAX: usize = 249;
+/// The longest name of a topic.
+pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// See the module.
 #[derive(Clone, PartialEq, Debug)]
@@ -16,7 +17,7 @@ pub struct Topic {
     pub name: String,
     /// How many partitions it has.
     pub partitions: i32,
-    /// When it was made, in milliseconds since 1970.
+    /// When it was made or restored, in milliseconds since 1970.
     pub created_ms: i64,
     /// It holds the changes of a table, and takes no other records.
     pub has_source: bool,
@@ -27,12 +28,14 @@ pub struct Topic {
 /// Refuses a name that Kafka would refuse.
 pub fn check_name(name: &str) -> Result<()> {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    if (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_legal) && !matches!(name, "." | "..")
+    if (1..=TOPIC_NAME_BYTES_MAX).contains(&name.len())
+        && name.bytes().all(is_legal)
+        && !matches!(name, "." | "..")
     {
         return Ok(());
     }
     let rule = format!(
-        "the name of a topic has 1 to {NAME_BYTES_MAX} letters, digits, dots, hyphens and underscores"
+        "the name of a topic has 1 to {TOPIC_NAME_BYTES_MAX} letters, digits, dots, hyphens and underscores"
     );
     Err(Code::INVALID_TOPIC.because(rule))
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use isochrone_base::memory::Account;
-use isochrone_topics::{Code, Isolation, Leader, Page, Partition, Result, Topic};
+use isochrone_topics::{Code, Isolation, Leader, Page, Partition, Result, TOPIC_NAME_BYTES_MAX, Topic};
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use tokio::task::{AbortHandle, JoinSet};
@@ -27,7 +27,6 @@ const BEGINS: i32 = 0;
 const SESSIONLESS: i32 = -1;
 /// From this version on, topics are named by their ids.
 const FIRST_WITH_IDS: i16 = 13;
-const NAME_BYTES_MAX: usize = 255;
 /// What a partition takes here, with the name of its topic and the task that waits for it.
 const PARTITION_BYTES: usize = 2 << 10;
 
@@ -102,7 +101,7 @@ impl Session {
         call: &Call,
         request: &FetchRequest,
     ) -> std::result::Result<std::result::Result<bool, Code>, Fatal> {
-        if request.topics.iter().any(|topic| topic.topic.len() > NAME_BYTES_MAX) {
+        if request.topics.iter().any(|topic| topic.topic.len() > TOPIC_NAME_BYTES_MAX) {
             return Err("the name of a topic is too long".into());
         }
         let terms = (call.catalog.stamp, request.isolation_level, call.version >= FIRST_WITH_IDS);

@@ -51,9 +51,13 @@ async fn a_session_hears_only_of_what_has_changed() {
     run(&sql, "DROP TOPIC t").await;
     let dropped = client.call(next(7, &[])).responses.remove(0).partitions;
     assert_eq!(Vec::from_iter(dropped.iter().map(|of| of.error_code)), [3; 3]);
-    let mut long = next(8, &[(0, 0)]);
-    long.topics[0].topic = text(&"t".repeat(1_000));
-    assert!(client.try_call(long).is_none(), "a session would keep the name");
+    let long = |epoch, bytes| {
+        let mut request = next(epoch, &[(0, 0)]);
+        request.topics[0].topic = text(&"t".repeat(bytes));
+        request
+    };
+    assert_eq!(client.call(long(8, 249)).error_code, 0);
+    assert!(client.try_call(long(9, 250)).is_none(), "a session would keep the name");
 }
 
 #[tokio::test]
