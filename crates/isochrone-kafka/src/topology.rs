@@ -121,6 +121,8 @@ pub(crate) struct Looks {
 
 async fn look(store: &dyn KvStore, before: Option<&Topology>) -> Option<Topology> {
     let (status, replicas) = tokio::join!(biased; store.placement()?.status(), store.replicas());
+    let replicas =
+        replicas.inspect_err(|error| tracing::warn!(%error, "cannot list the replicas of partitions"));
     Some(Topology::new(&status, &replicas.ok()?, before))
 }
 
