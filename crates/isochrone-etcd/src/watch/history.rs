@@ -208,10 +208,11 @@ impl History {
     }
 
     /// Reads the segments that streams wait for. It never ends. `read` gives a page of the changes of all
-    /// keys. No stream does that itself, since all others would wait for a client that has stopped reading.
+    /// keys, or `None` to let each watcher read its own. No stream reads a segment itself, since all others
+    /// would wait for a client that has stopped reading.
     pub(super) async fn run<F>(&self, read: impl Fn(RangeInclusive<i64>) -> F)
     where
-        F: Future<Output = Result<Changes>>,
+        F: Future<Output = Result<Option<Changes>>>,
     {
         loop {
             let next_read = lock(&self.inner).next_read();
@@ -221,7 +222,7 @@ impl History {
             };
             let from = *revisions.start();
             match read(revisions).await {
-                Ok(page) if !page.is_compacted && page.next > from => {
+                Ok(Some(page)) if !page.is_compacted && page.next > from => {
                     let index = (!page.is_too_large).then(|| Index::of(&page));
                     let segment = Arc::new(Segment { from, next: page.next, index });
                     let mut inner = lock(&self.inner);
@@ -229,8 +230,8 @@ impl History {
                     inner.hand_out(&segment);
                 }
                 // The revision is compacted, or the replica here lacks it still.
-                Ok(_) => lock(&self.inner).waiting.retain(|(wanted, _)| *wanted.start() != from),
-                Err(_) => lock(&self.inner).waiting.clear(),
+                Ok(Some(_)) => lock(&self.inner).waiting.retain(|(wanted, _)| *wanted.start() != from),
+                Ok(None) | Err(_) => lock(&self.inner).waiting.clear(),
             }
             tokio::task::yield_now().await;
         }
@@ -283,7 +284,7 @@ mod tests {
 
     fn beside<T>(
         history: &History,
-        read: impl Fn(RangeInclusive<i64>) -> Result<Changes>,
+        read: impl Fn(RangeInclusive<i64>) -> Result<Option<Changes>>,
         work: impl Future<Output = T>,
     ) -> T {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
@@ -315,7 +316,11 @@ mod tests {
             let ranges = [KeyRange::point(b"007"), KeyRange::prefix(b"12"), KeyRange::new(&b"490"[..], [])];
             for keys in ranges.into_iter().chain([KeyRange::all(), KeyRange::point(b"none")]) {
                 for from in [LAST, 1_700, 1, 401] {
-                    beside(&history, |revisions| Ok(page(revisions)), catch_up(&history, keys.clone(), from));
+                    beside(
+                        &history,
+                        |revisions| Ok(Some(page(revisions))),
+                        catch_up(&history, keys.clone(), from),
+                    );
                 }
             }
         });
@@ -328,7 +333,7 @@ mod tests {
             let read = |revisions| {
                 let page = page(revisions);
                 scanned.set(scanned.get() + page.events.len() as i64);
-                Ok(page)
+                Ok(Some(page))
             };
             // Those of one wave wait together. A later wave begins at an earlier revision.
             for wave in (0..4).rev() {
@@ -345,9 +350,10 @@ mod tests {
     fn a_watcher_reads_for_itself_what_is_not_indexed() {
         let answers = [
             (Err(Error::TIMEOUT), 9),
-            (Ok(Changes { next: 7, is_compacted: true, ..Changes::default() }), 9),
-            (Ok(Changes { next: 5, ..Changes::default() }), 9),
-            (Ok(Changes { next: 6, is_too_large: true, ..Changes::default() }), 5),
+            (Ok(None), 9),
+            (Ok(Some(Changes { next: 7, is_compacted: true, ..Changes::default() })), 9),
+            (Ok(Some(Changes { next: 5, ..Changes::default() })), 9),
+            (Ok(Some(Changes { next: 6, is_too_large: true, ..Changes::default() })), 5),
         ];
         for (answer, upto) in answers {
             let history = History::new(Budget::unlimited().account());
@@ -364,7 +370,7 @@ mod tests {
             let (key, mod_revision) = (vec![0; 1 << 20].into(), *revisions.start());
             let event =
                 Event { kv: Some(KeyValue { key, mod_revision, ..Default::default() }), ..Event::default() };
-            Ok(Changes { events: vec![event], next: mod_revision + 1, ..Changes::default() })
+            Ok(Some(Changes { events: vec![event], next: mod_revision + 1, ..Changes::default() }))
         };
         for from in 1..50 {
             beside(&history, long_keys, history.segment(from..=LAST));

@@ -14,7 +14,7 @@ use isochrone_sequencer::Consistency;
 use tokio::sync::Notify;
 
 use super::history::History;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::messages::Event;
 use crate::store::{Changes, ChangesRequest, PAGE_BYTES, Store};
 
@@ -179,15 +179,16 @@ impl Watches {
         tokio::join!(self.follow(), self.history.run(|revisions| self.past_changes(revisions)));
     }
 
-    async fn past_changes(&self, revisions: RangeInclusive<i64>) -> Result<Changes> {
+    /// `None`: they are not worth an index.
+    async fn past_changes(&self, revisions: RangeInclusive<i64>) -> Result<Option<Changes>> {
         // The leader filters for a few watchers at less cost than it sends all changes here.
         if !self.store.has_replica() && self.history.waiting() < SHARED_REMOTELY_FROM {
-            return Err(Error::TOO_MANY_REQUESTS);
+            return Ok(None);
         }
         let (from, upto) = revisions.into_inner();
         let (range_end, revision_bytes_max) = (Bytes::from_static(&[0]), INDEXED_BYTES_MAX as u64);
         let request = ChangesRequest { range_end, from, upto, revision_bytes_max, ..Default::default() };
-        Ok(self.store.changes(request, Consistency::Local).await?.1)
+        Ok(Some(self.store.changes(request, Consistency::Local).await?.1))
     }
 
     /// Takes in each new revision.
