@@ -188,11 +188,15 @@ impl Config {
         };
         let from = |name: &str, min: i64| within(name, min, i64::MAX);
         for (name, value) in settings {
-            let default = Setting::named(name)?.default.parse::<i64>();
+            let setting = Setting::named(name)?;
             if value.len() > VALUE_BYTES_MAX {
                 return Err(invalid(name, "a shorter one"));
-            } else if let Ok(default) = default {
-                from(name, default.min(-1))?;
+            } else if !setting.has_effect
+                && let Ok(default) = setting.default.parse::<i64>()
+                && let Err(refusal) = from(name, default.min(-1))
+            {
+                // A stored value may lie in a wider range than a new one. The error names that of a new one.
+                return setting.check(value).and(Err(refusal));
             }
         }
         let policies = Vec::from_iter(text("cleanup.policy").split(',').map(str::trim));
@@ -225,5 +229,27 @@ impl Config {
                 from("message.timestamp.after.max.ms", 0)?,
             ),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_range_of_its_setting() {
+        for (name, range) in [("max.message.bytes", "0 to 31457280"), ("compression.lz4.level", "1 to 17")] {
+            for value in ["large", "-5"] {
+                let InvalidConfig(why) = Config::parse(&[(name.into(), value.into())]).unwrap_err();
+                assert!(why.ends_with(&format!("expected a whole number from {range}")), "{why}");
+            }
+        }
+    }
+
+    #[test]
+    fn no_number_takes_a_word() {
+        for setting in SETTINGS.iter().filter(|setting| setting.default.parse::<i64>().is_ok()) {
+            assert!(Config::parse(&[(setting.name.into(), "large".into())]).is_err(), "{}", setting.name);
+        }
     }
 }
