@@ -111,6 +111,20 @@ fn defaults(ctx: &DdlContext<'_>, kind: Kind, owner: u32, schema: u32) -> Option
         .map(|g| Grants::clone(g))
 }
 
+/// The oid of a role whose default privileges the current one may change. Under the `rules` of 15, a member
+/// need not inherit from it.
+fn owner_of_defaults(ctx: &DdlContext<'_>, rules: Dialect, role: &Role) -> Result<u32, Error> {
+    let owner = ctx.role(role)?;
+    match rules {
+        _ if ctx.require_privileges_of(role).is_ok() => Ok(owner),
+        Dialect::Postgres15 => ctx.require_member(owner),
+        Dialect::Postgres18 => Err(Error::new(
+            SqlState::INSUFFICIENT_PRIVILEGE,
+            "permission denied to change default privileges",
+        )),
+    }
+}
+
 fn invalid(message: String) -> Error {
     Error::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
@@ -203,10 +217,10 @@ pub(super) async fn grant(
                 }
                 _ => Kind::Routine,
             };
+            let rules = super::memberships::rules(ctx).await?;
             for schema in if schemas.is_empty() { vec![0] } else { oids(ctx, schemas)? } {
                 for owner in owners {
-                    let owner =
-                        ctx.require_privileges_of(owner).or_else(|_| ctx.require_member(ctx.role(owner)?))?;
+                    let owner = owner_of_defaults(ctx, rules, owner)?;
                     let grants = match defaults(ctx, kind, owner, schema) {
                         Some(grants) => grants,
                         None => Grants {

@@ -62,6 +62,22 @@ async fn only_the_cluster_decides_what_createrole_means() {
 }
 
 #[tokio::test]
+async fn under_18_only_a_member_that_inherits_changes_default_privileges() {
+    const CHANGE: &str = "alter default privileges for role team grant select on tables to public";
+    let db = database();
+    let mut root = login(&db, "root").await;
+    root.ok("create role team; create user ann noinherit in role team").await;
+    login(&db, "ann").await.ok(CHANGE).await;
+    root.ok(AS_18).await;
+    root.ok("alter role ann set postgres_version = 15").await;
+    let mut ann = login(&db, "ann").await;
+    assert!(is_denied(&mut ann, CHANGE).await);
+    ann.ok(&format!("set role team; {CHANGE}; reset role")).await;
+    root.ok("grant team to ann with inherit true, set false").await;
+    ann.ok(CHANGE).await;
+}
+
+#[tokio::test]
 async fn a_maintainer_cannot_put_its_code_into_the_owners_routines() {
     let db = database();
     let mut root = login(&db, "root").await;
