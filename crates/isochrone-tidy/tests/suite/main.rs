@@ -4,6 +4,7 @@ mod arrows;
 mod bugs;
 mod citations;
 mod features;
+mod ignored;
 mod invariants;
 mod links;
 mod monitoring;
