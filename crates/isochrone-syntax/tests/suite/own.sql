@@ -31,6 +31,7 @@ restore database d from latest in '/a' as of system time '-1h' with (encryption_
 restore table s.t as u, v from '/a';
 backup cluster into latest in '/a' with retention = '7 days', verify; restore cluster from '/a';
 restore database d from '/a' with database = 'e', match_roles, unpin; show backups in '/a'; verify backups in '/a';
+export table t, s.u into '/a' as of system time '-1s' with max_rate = 5, unencrypted;
 create schedule s for backup cluster into '/a' every '1h' full every '1d' starting 'today' with verify;
 drop schedule if exists s; show schedules; purge dropped tables; purge dropped table s.t;
 restore table t, u as v as of system time '-1h'; restore table t as of system time 1;
@@ -74,4 +75,4 @@ show regions from database d;
 show regions.custom;
 show survival goal;
 show survival goal from database d;
-show localities;
+show localities; show "localities"; show "regions"; show "schedules";

@@ -52,6 +52,10 @@ impl Display for SettingStatement {
             Self::Characteristics { modes, local } => {
                 write!(f, "SET{} SESSION CHARACTERISTICS AS TRANSACTION{modes}", when(*local, " LOCAL"))
             }
+            // Without quotes, these are other statements.
+            Self::Show(Some(name)) if matches!(name.as_str(), "localities" | "regions" | "schedules") => {
+                write!(f, "SHOW {}", quoted(name))
+            }
             Self::Show(Some(name)) => write!(f, "SHOW {}", setting(name)),
             Self::Show(None) => f.write_str("SHOW ALL"),
         }
