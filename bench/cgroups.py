@@ -9,6 +9,8 @@ from pathlib import Path
 
 from systems import System
 
+PERIOD_US = 20_000
+
 
 def own_cgroup(controller: str) -> Path:
     """The cgroup of this process."""
@@ -16,6 +18,12 @@ def own_cgroup(controller: str) -> Path:
     if found := re.search(rf"^\d+:((?:\w+,)*{controller}(?:,\w+)*):(.*)", lines, re.MULTILINE):
         return Path(f"/sys/fs/cgroup/{found[1]}{found[2]}")
     return Path("/sys/fs/cgroup" + lines.rpartition("0::")[2].strip())
+
+
+def processor_limits(share: float) -> dict[str, object]:
+    """The limits for this share of a core."""
+    quota = int(share * PERIOD_US)
+    return {"cpu.max": f"{quota} {PERIOD_US}", "cpu.cfs_period_us": PERIOD_US, "cpu.cfs_quota_us": quota}
 
 
 @contextlib.contextmanager

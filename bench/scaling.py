@@ -31,12 +31,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import headline
-from cgroups import cgroups, confine, own_cgroup
+from cgroups import cgroups, confine, own_cgroup, processor_limits
 from headline import Benchmark, Run, drive, require
 from systems import System, isochrone
 
 RANGE_BYTES = 8 << 20
-PERIOD_US = 20_000
 # For each node of a capped cluster. Its tenants fill about four ranges.
 TENANTS, CLIENTS = 8, 4
 ACCOUNTS_PER_TENANT, TENANT_RANGE_BYTES = 2_000, 1 << 20
@@ -105,10 +104,8 @@ def load_tenants(system: System, tenants: int) -> None:
 
 @contextlib.contextmanager
 def capped_cluster(binary: Path, size: int, options: argparse.Namespace) -> Iterator[System]:
-    quota = int(options.share * PERIOD_US)
-    limits = {"cpu.max": f"{quota} {PERIOD_US}", "cpu.cfs_period_us": PERIOD_US, "cpu.cfs_quota_us": quota}
     with (
-        cgroups(options.cgroup or own_cgroup("cpu"), size, limits) as groups,
+        cgroups(options.cgroup or own_cgroup("cpu"), size, processor_limits(options.share)) as groups,
         isochrone("Isochrone", binary.resolve(), size) as system,
     ):
         load_tenants(system, TENANTS * size)
