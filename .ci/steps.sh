@@ -39,6 +39,8 @@ table() {
   row plan-edge-cases 20 binary fuzzer plans --queries $((600 * factor)) --rows 300 --edge-cases \
     --random-settings --variants 3 --timeout 20s
   row plans 30 binary isolated sql/plans --nodes 3 --queries 1000 --rows 20000 --timeout 20s
+  row parallel-sql 30 binary sql_fuzzer --parallel
+  row parallel-plans 30 binary parallel_plans
   row gin 20 binary isolated sql/scale gin
   for nodes in 1 3; do
     row "cliffs-$nodes" 20 binary isolated ../bench/cliffs --nodes "$nodes"
@@ -288,7 +290,12 @@ pgvector() {
 # PostgreSQL is wrong in one seed of 60, and fuzz.py knows those among the 1,050 seeds from 10,000 on.
 sql_fuzzer() {
   local seeds=$((factor < 50 ? 20 * factor : 1050))
-  isolated sql/fuzz --seed $((10000 + seed % (1051 - seeds))) --seeds "$seeds"
+  isolated sql/fuzz --seed $((10000 + seed % (1051 - seeds))) --seeds "$seeds" "$@"
+}
+
+parallel_plans() {
+  fuzzer plans --parallel --queries $((2000 * factor)) --rows 2000
+  fuzzer plans --parallel --queries $((600 * factor)) --rows 300 --edge-cases --random-settings --variants 3
 }
 
 driver() {

@@ -243,9 +243,12 @@ class Data:
             lines = ("\t".join([r"\N" if value is None else str(value) for value in row]) for row in rows)
             yield ("\n".join(lines) + "\n").encode()
 
+    def boundaries(self, table: Table, shards: int) -> list[Any]:
+        return sorted({self.values(table, self.size(table) * n // shards)[0] for n in range(1, shards)})
+
     def split(self, table: Table) -> str:
-        keys = {self.values(table, self.size(table) * n // SHARDS)[0] for n in range(1, SHARDS)}
-        return f"ALTER TABLE {table.name} SPLIT AT VALUES " + ", ".join(f"('{key}')" for key in sorted(keys))
+        keys = ", ".join(f"('{key}')" for key in self.boundaries(table, SHARDS))
+        return f"ALTER TABLE {table.name} SPLIT AT VALUES {keys}"
 
 
 def definitions() -> Iterator[str]:

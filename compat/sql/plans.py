@@ -3,6 +3,7 @@
 
     ISOCHRONE_BIN=target/release/isochrone compat/sql/plans.py [--examples 10]
     compat/sql/plans.py --rows 500 --edge-cases --random-settings --variants 3     looks for wrong answers
+    compat/sql/plans.py --rows 2000 --parallel                                     and in parallel plans
 
 The run fails if a result differs, or if 1 % of the queries or more are offenders. An offender reads more than
 ten times PostgreSQL's rows plus 100, or times out where PostgreSQL does not. With several nodes, the
@@ -12,13 +13,16 @@ a query, add --query NUMBER to the same options.
 
 import argparse
 import collections
+import contextlib
 import dataclasses
+import functools
 import math
 import random
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import parallel
 import plan_applications
 import settings
 from measure import (
@@ -45,6 +49,8 @@ SKIPPED_SHARE_MAX = 0.02  # A run that cannot judge this many queries fails.
 MESSAGE_ROWS, MESSAGE_ROWS_READ = 20, 100
 COUNTS_MAX = 3  # Heartbeats are messages too, so the least of some counts is taken.
 PLACED_SECONDS = 120  # After this long the leaders are placed again.
+DISTURBED_SHARDS = 11  # With --parallel, each table gets the boundaries of so many shards too.
+ATTEMPTS_MAX = 5  # Of a write that loses its leader.
 KINDS = {**ApplicationGenerator.kinds, **EdgeCaseGenerator.kinds}
 SCANS = "seqscan", "indexscan", "indexonlyscan", "bitmapscan"
 METHODS = "nestloop", "hashjoin", "mergejoin", "hashagg", "sort", "incremental_sort", "material", "memoize"
@@ -95,6 +101,7 @@ class Run:
         self.offenders: dict[str, list[int]] = collections.defaultdict(list)
         self.placed = -math.inf  # When the leaders were last moved.
         self.seconds = {ours.name: 0.0, theirs.name: 0.0}
+        self.disturbance = parallel.Disturbance(options.seed) if options.parallel else None
 
     def draw_settings(self, number: int) -> str:
         """Returns the statements that turned something off."""
@@ -107,8 +114,12 @@ class Run:
         return "".join(sql for sql in statements if "= off" in sql)
 
     def answer(self, session: Session, query: Query) -> Answer:
-        answer = session.run(query.statement)
-        self.seconds[session.name] += session.seconds
+        ask = functools.partial(session.run, query.statement)
+        for _ in range(ATTEMPTS_MAX if self.disturbance and query.statement.writes else 1):
+            answer = self.disturbance.insist(ask) if self.disturbance else ask()
+            self.seconds[session.name] += session.seconds
+            if answer.state != parallel.ABORTED:
+                break
         return determined(answer, query)
 
     def messages(self, statement: Statement) -> int:
@@ -143,9 +154,16 @@ class Run:
         self.counts["with rows"] += bool(want.rows)
         if got.state == TIMED_OUT:
             reason = f"timed out; PostgreSQL took {self.theirs.seconds * 1000:.0f} ms"
+            if self.disturbance:
+                return Finding("differ", reason, finished=False)  # A part may hang.
             return Finding("skipped" if self.options.results_only else "offend", reason, finished=False)
         if reason := difference(want, got, query.ordered):
             return Finding("differ", reason)
+        if self.disturbance:
+            statement = query.statement
+            self.disturbance.sample(
+                lambda explain: self.ours.run(dataclasses.replace(statement, sql=explain + statement.sql))
+            )
         if self.options.results_only:
             return None
         larger = query.larger if self.nodes.size > 1 else None
@@ -164,7 +182,8 @@ class Run:
 
     def check(self, number: int, variants: list[Query]) -> None:
         disabled = self.draw_settings(number) if self.options.random_settings else ""
-        if variants[0].larger and self.nodes.size > 1 and time.monotonic() > self.placed + PLACED_SECONDS:
+        counts_messages = variants[0].larger and self.nodes.size > 1 and not self.disturbance
+        if counts_messages and time.monotonic() > self.placed + PLACED_SECONDS:
             move_leaders_from_gateway(self.ours, self.nodes.size)
             self.placed = time.monotonic()
         if role := variants[0].role:
@@ -199,7 +218,8 @@ class Run:
         if self.counts["counted"]:
             print(f"messages grow with rows in {self.counts['grow']} of {self.counts['counted']} queries")
         print(f"plans: {total} queries, {counts}{offenders}")
-        judged_enough = self.counts["skipped"] < SKIPPED_SHARE_MAX * total
+        has_tested = not self.disturbance or self.disturbance.report()
+        judged_enough = has_tested and self.counts["skipped"] < SKIPPED_SHARE_MAX * total
         return judged_enough and not self.counts["differ"] + self.counts["grow"] and share < OFFENDERS_SHARE_MAX
 
 
@@ -213,17 +233,21 @@ def parse_options() -> argparse.Namespace:
     add("--rows", type=int, default=100_000, help="the size of the largest tables")
     add("--nodes", type=int, default=1, help="with more than one, each table is split into four shards")
     add("--examples", type=int, default=0, metavar="N", help="print plans for N findings of each verdict")
-    add("--timeout", default="2s", help="the statement timeout")
+    add("--timeout", help="the statement timeout: 2s, or 60s with --parallel")
     add("--variants", type=int, default=1, metavar="N", help="run each query with N sets of constants")
     add("--results-only", action="store_true", help="do not compare rows read")
     add("--random-settings", action="store_true", help="draw enable_* for each query; compare only results")
     add("--edge-cases", action="store_true", help="generate harder semantics; compare only results")
     add("--print", action="store_true", help="only print the schema and the queries")
     settings.add_option(parser)
+    parallel.add_option(parser)
     options = parser.parse_args()
     if min(options.rows, options.nodes, options.variants) < 1:
         parser.error("--rows, --nodes and --variants must be positive")
-    options.results_only |= options.random_settings or options.edge_cases
+    options.results_only |= options.random_settings or options.edge_cases or options.parallel
+    options.timeout = options.timeout or ("60s" if options.parallel else "2s")
+    if options.parallel:
+        options.nodes, options.set = parallel.NODES, [parallel.FORCE, *options.set]
     return options
 
 
@@ -258,9 +282,12 @@ def main() -> bool:
         for session in ours, theirs:
             session.set("statement_timeout", options.timeout)
         run = Run(options, nodes, ours, theirs)
+        if run.disturbance:
+            run.disturbance.aim_at({table.name: data.boundaries(table, DISTURBED_SHARDS) for table in TABLES})
         try:
-            for number, variants in queries:
-                run.check(number, variants)
+            with run.disturbance.of(nodes) if run.disturbance else contextlib.nullcontext():
+                for number, variants in queries:
+                    run.check(number, variants)
         finally:
             passed = run.report()
         return passed
