@@ -97,9 +97,11 @@ def spread_leaders(system: System) -> None:
         led = collections.Counter(leader for _, leader, *_ in shards)
         if not led[0] and max(led.values()) <= shards_max:
             return True
-        leaders = deal({shard: replicas for shard, _, *replicas in shards}, shards_max) or {}
-        for shard, node in leaders.items():
-            system.sql(f"ALTER SHARD {shard} TRANSFER LEADER TO {node}")
+        present = {shard: leader for shard, leader, *_ in shards}
+        choices = {shard: sorted(nodes, key=leader.__ne__) for shard, leader, *nodes in shards}
+        for shard, node in (deal(choices, shards_max) or {}).items():
+            if node != present[shard]:
+                system.sql(f"ALTER SHARD {shard} TRANSFER LEADER TO {node}")
         return False
 
     until("the leaders are spread evenly", is_even, 1, WAIT_SECONDS_MAX)
