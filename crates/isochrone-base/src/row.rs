@@ -65,8 +65,8 @@ pub fn value_length(bytes: &[u8]) -> Option<usize> {
     let (&kind, rest) = bytes.split_first()?;
     let (payload, rest) = match kind {
         tag::NULL | tag::FALSE | tag::TRUE | tag::OMITTED => (0, rest),
-        tag::INT2 | tag::INT4 | tag::INT8 | tag::DATE => (0, varint::split(rest)?.1),
-        tag::NUMERIC => (0, varint::split(varint::split(rest)?.1)?.1),
+        tag::INT2 | tag::INT4 | tag::INT8 | tag::DATE => (0, varint::skip(rest)?),
+        tag::NUMERIC => (0, varint::skip(varint::split(rest)?.1)?),
         tag::FLOAT4 | tag::OID => (4, rest),
         tag::FLOAT8 | tag::TIME | tag::TIMESTAMP | tag::TIMESTAMPTZ => (8, rest),
         tag::INTERVAL | tag::UUID => (16, rest),

@@ -29,6 +29,15 @@ pub fn split_exact(input: &[u8]) -> Option<(u64, &[u8])> {
     split(input).filter(|(_, rest)| input.len() - rest.len() < BYTES_MAX || input[BYTES_MAX - 1] <= 1)
 }
 
+/// The bytes behind the number at the front. It takes no branch by the length, which a processor cannot foresee.
+#[inline(always)]
+pub fn skip(input: &[u8]) -> Option<&[u8]> {
+    match input.first_chunk().map(|word| !u64::from_le_bytes(*word) & 0x8080_8080_8080_8080) {
+        Some(last_bytes @ 1..) => input.get((last_bytes.trailing_zeros() as usize >> 3).wrapping_add(1)..),
+        _ => split_long(input).map(|(_, rest)| rest),
+    }
+}
+
 #[inline]
 fn split_long(input: &[u8]) -> Option<(u64, &[u8])> {
     let mut number = 0;
@@ -39,4 +48,20 @@ fn split_long(input: &[u8]) -> Option<(u64, &[u8])> {
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skipping_ends_where_reading_does() {
+        for (bits, behind) in (0..64).flat_map(|bits| (0..10).map(move |behind| (bits, behind))) {
+            let mut bytes = Vec::new();
+            write(1 << bits, |byte| bytes.push(byte));
+            assert_eq!(skip(&bytes[..bytes.len() - 1]), None);
+            bytes.resize(bytes.len() + behind, 0x80);
+            assert_eq!(skip(&bytes).map(<[u8]>::len), Some(behind));
+        }
+    }
 }
