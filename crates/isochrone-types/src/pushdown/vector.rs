@@ -179,6 +179,12 @@ impl<'a> Selection<'a> {
         right: &'a Expr,
         f: impl Fn(Cell<'a>, Cell<'a>) -> Option<Cell<'a>>,
     ) -> Option<Vec<Cell<'a>>> {
+        if let Expr::Const(value) = right
+            && !value.is_null()
+        {
+            let b = Cell::of(value);
+            return map(left, |a| f(a, b));
+        }
         for (a, b) in left.iter_mut().zip(self.eval(right)?) {
             *a = if a.is_null() || b.is_null() { Cell::Null } else { f(*a, b)? };
         }
