@@ -4,9 +4,9 @@
 //! because it allocates by the sizes that a file claims (ADR 127).
 //!
 //! Invariants
-//!   PQ1  A value that is written and read into its own type is unchanged. One that its Parquet type cannot
+//!   PRQ1  A value that is written and read into its own type is unchanged. One that its Parquet type cannot
 //!        hold is refused with the name of its column.
-//!   PQ2  Memory that depends on a size in a file is charged to an account before it is allocated.
+//!   PRQ2  Memory that depends on a size in a file is charged to an account before it is allocated.
 //!
 //! Failure: 22P04 for a damaged file, 0A000 for what is not supported, 53200 without memory.
 //!

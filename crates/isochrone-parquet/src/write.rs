@@ -49,7 +49,7 @@ fn failed(error: impl Into<ParquetError>) -> Error {
 }
 
 impl Writer {
-    /// For columns of these names and types. No setting changes the text form of a value (PQ1).
+    /// For columns of these names and types. No setting changes the text form of a value (PRQ1).
     pub fn new(
         columns: &[(String, Type)],
         profile: Profile,

@@ -1,5 +1,5 @@
 //! Checks that the content of a page has the levels and the values that its header claims. The decoder of the
-//! `parquet` crate relies on that: it would panic, or allocate by a number in the page (PQ2).
+//! `parquet` crate relies on that: it would panic, or allocate by a number in the page (PRQ2).
 
 use bytes::Bytes;
 use isochrone_types::Error;

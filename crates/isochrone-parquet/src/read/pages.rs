@@ -1,4 +1,4 @@
-//! The pages of one column chunk: checked, charged (PQ2) and decompressed before the decoder sees them.
+//! The pages of one column chunk: checked, charged (PRQ2) and decompressed before the decoder sees them.
 
 use std::io::Read;
 use std::ops::Range;
