@@ -138,6 +138,6 @@ pub(crate) fn open(backups: &Backups, location: &str, query: &str) -> Result<Box
             .ok_or_else(|| Error::unsupported("object storage in the embedded library"))?;
         open(location, query, bytes_max)
     } else {
-        Err(Error::new(SqlState::INVALID_NAME, "the directory of a backup must be an absolute path"))
+        Err(Error::new(SqlState::INVALID_NAME, "the directory must be an absolute path"))
     }
 }

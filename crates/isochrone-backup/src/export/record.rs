@@ -71,6 +71,8 @@ pub(super) struct Export {
     pub written: Exported,
     /// It has ended, and its parts and its hold on history are gone.
     pub is_cleared: bool,
+    /// The statement has said `unencrypted`, so nodes that encrypt their data write its files too.
+    pub is_unencrypted: bool,
     pub tables: Vec<Table>,
 }
 
@@ -89,7 +91,7 @@ impl Export {
             put_u64(&mut out, number);
         }
         self.written.encode(&mut out);
-        out.push(self.is_cleared.into());
+        out.extend([self.is_cleared, self.is_unencrypted].map(u8::from));
         put_u64(&mut out, self.tables.len() as u64);
         for Table { oid, schema, name } in &self.tables {
             put_u64(&mut out, (*oid).into());
@@ -113,6 +115,7 @@ impl Export {
             file_bytes: r.u64()?,
             written: Exported::decode(r)?,
             is_cleared: r.u8()? == 1,
+            is_unencrypted: r.u8()? == 1,
             tables: (0..r.count(3)?)
                 .map(|_| Ok(Table { oid: r.u32()?, schema: state::text(r)?, name: state::text(r)? }))
                 .collect::<Result<_, Error>>()?,

@@ -41,7 +41,7 @@ fn exported(table: &TableDescriptor) -> Result<Table, Error> {
 
 impl Exports {
     /// Checks the options, and gives the rate.
-    fn rate(&self, options: &[BackupOption]) -> Result<u64, Error> {
+    fn rate(options: &[BackupOption]) -> Result<u64, Error> {
         let mut rate = RATE_DEFAULT;
         for option in options {
             match option {
@@ -54,13 +54,16 @@ impl Exports {
                 }
             }
         }
-        if self.backups.options.encrypted_at_rest && !options.contains(&BackupOption::Unencrypted) {
-            return Err(Error::invalid_parameter(
-                "this node's data is encrypted, and the export would not be",
-            )
-            .with_hint("Add WITH unencrypted."));
-        }
         Ok(rate)
+    }
+
+    /// A node that encrypts its data writes plain files only if the statement says so.
+    pub(super) fn check_encryption(&self, job: &Export) -> Result<(), Error> {
+        if self.backups.options.encrypted_at_rest && !job.is_unencrypted {
+            return Err(Error::invalid_parameter("a node's data is encrypted, and the export would not be")
+                .with_hint("Add WITH unencrypted."));
+        }
+        Ok(())
     }
 
     /// Cuts the rows of a table where shards begin. The pieces cover them, whatever the list of shards misses.
@@ -142,7 +145,7 @@ impl Exports {
                 return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
             }
             let (location, query) = storage::split_query(&statement.location.0);
-            let (rate, now) = (self.rate(&statement.options)?, settled_now(db).await?);
+            let (rate, now) = (Self::rate(&statement.options)?, settled_now(db).await?);
             let mut job = Export {
                 id: db.env().random.next_u64() >> 1,
                 location: location.to_owned(),
@@ -151,12 +154,14 @@ impl Exports {
                 started: now,
                 as_of: moment.map_or(Ok(now), |moment| moment.resolve(now))?,
                 rate,
+                is_unencrypted: statement.options.contains(&BackupOption::Unencrypted),
                 file_bytes: FILE_BYTES_MAX
                     .min(db.env().memory.share() as u64 / FILE_PART)
                     .min(rate.saturating_mul(1 << 20)),
                 tables: tables.iter().map(|table| exported(table)).collect::<Result<_, _>>()?,
                 ..Export::default()
             };
+            self.check_encryption(&job)?;
             self.create(&job).await?;
             let mut attempt = db.jobs().start(Box::pin(self.clone().take_up(job.id)));
             let mut is_attempt_over = false;

@@ -201,6 +201,7 @@ impl Exports {
         else {
             return Ok(());
         };
+        self.check_encryption(&job)?;
         let table =
             job.tables.get(part.table as usize).ok_or_else(|| Error::corrupted("a part of an export"))?;
         let (mut encoder, table_id) = self.encoder(&job, &part, table.oid).await?;

@@ -114,6 +114,9 @@ pub(crate) async fn run_backup(session: &mut Session, statement: &Backup) -> Res
         return Ok((tag, Some(request.list().await?.into_iter().map(backup_row).collect())));
     }
     check_administration(session, tag)?;
+    if tag == "BACKUP" && session.txn.fixed_moment().is_some() {
+        return Err(Error::unsupported("BACKUP in a session with read_timestamp"));
+    }
     if let BackupTask::Schedule(schedule) = &statement.task {
         return request.schedule(schedule).await.map(|()| (tag, None));
     }
@@ -131,6 +134,7 @@ async fn run_export(
     let tag = "EXPORT";
     check_administration(session, tag)?;
     let moment = statement.as_of.as_ref().map(|time| moment(time, tag)).transpose()?;
+    let moment = moment.or(session.txn.fixed_moment());
     let names = session.consumer()?.names;
     let tables = tables.iter().map(|name| table_named(&names, name)).collect::<Result<Vec<_>, _>>()?;
     let (job, as_of, Exported { files, rows, bytes }) =

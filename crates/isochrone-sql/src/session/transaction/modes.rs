@@ -39,6 +39,14 @@ impl Transaction {
         Ok(())
     }
 
+    /// The moment of `read_timestamp`, if the session has one.
+    pub fn fixed_moment(&self) -> Option<Moment> {
+        match self.session_as_of {
+            Some((AsOf::Exact(moment), _)) => Some(moment),
+            _ => None,
+        }
+    }
+
     pub fn deferrable(&self, settings: &Settings) -> bool {
         if self.uses_defaults() { settings.default_deferrable() } else { self.modes.deferrable }
     }

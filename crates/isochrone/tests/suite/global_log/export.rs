@@ -83,6 +83,19 @@ async fn tables_and_partitions_are_exported_as_they_were() {
 }
 
 #[tokio::test]
+async fn an_export_takes_the_read_timestamp_of_its_session() {
+    let (dir, server, client) = start().await;
+    run(&client, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)").await;
+    let then = answer(&client, "SELECT cluster_timestamp()").await;
+    run(&client, "INSERT INTO t VALUES (2)").await;
+    let past = common::connect(server.config().options(format!("-c read_timestamp={then}"))).await.unwrap();
+    let into = format!("INTO '{}'", dir.path().join("out").display());
+    assert_eq!(answer(&past, &format!("BACKUP {into}")).await, "0A000");
+    let result = answer(&past, &format!("EXPORT TABLE t {into}")).await;
+    assert_eq!(Vec::from_iter(result.split('|').skip(1).take(3)), [then.as_str(), "1", "1"]);
+}
+
+#[tokio::test]
 async fn an_export_is_guarded_and_says_why_it_fails() {
     let (dir, _server, client) = start().await;
     let into = format!("INTO '{}'", dir.path().join("out").display());

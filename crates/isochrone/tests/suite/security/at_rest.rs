@@ -57,6 +57,10 @@ fn a_disk_tells_nothing_without_its_key() {
     refused(backup("disk/backup", ""), "the backup would not be");
     backup("disk/backup", "with encryption_passphrase = 'hidden_word'").unwrap();
     backup("elsewhere", "with unencrypted").unwrap();
+    sql(server.sql, "user=root", "create table exported (n int)").unwrap();
+    let export = format!("export table exported into '{}'", image.0.path().join("export").display());
+    refused(sql(server.sql, "user=root", &export), "the export would not be");
+    sql(server.sql, "user=root", &format!("{export} with unencrypted")).unwrap();
     refused(key(&["rotate", "--new-key-file", old], new), "key is wrong");
     refused(key(&["rotate", "--new-key-command", "head -c 32 /dev/urandom"], old), "second time");
     key(&["rotate", "--new-key-file", new], old).unwrap();
