@@ -22,6 +22,8 @@ use crate::expr::{ColId, Expr, Function, Kind};
 const RECENT_SESSION_FUNCTIONS: &[&str] = &[
     "gateway_region",
     "has_largeobject_privilege",
+    "isochrone.key_ranges",
+    "isochrone.leader_of",
     "jsonb_populate_record_valid",
     "oidvectortypes",
     "pg_available_extensions",

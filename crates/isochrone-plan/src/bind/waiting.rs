@@ -102,6 +102,7 @@ pub(super) fn signature(name: &str, args: usize) -> Option<Signature> {
 impl Binder<'_> {
     /// A function of the log that gives rows: they are waited for as an array of records.
     pub(super) fn log_rows(&mut self, f: &Function, args: Vec<Expr>) -> Result<Expr, Error> {
+        self.check_function_version(f.name, &[])?;
         let types = || f.args.iter().chain(std::iter::repeat(&Type::Text));
         let fit = args.iter().zip(types()).all(|(a, ty)| can_cast(&a.ty, ty, CastContext::Implicit));
         if !fit || !(f.arity.0..=f.arity.1).contains(&args.len()) {
@@ -137,6 +138,9 @@ impl Binder<'_> {
                 }
             }
             types = &of_record;
+        }
+        if call == WaitingCall::LeaderOf {
+            self.check_function_version(name, &[])?;
         }
         // The types of the key are known only when the table is.
         for value in args.iter_mut().skip(1).filter(|_| call == WaitingCall::LeaderOf) {
