@@ -19,6 +19,7 @@ from harness.postgres import VERSION
 STATEMENTS_PER_SEED = 1000
 SEEDS_PER_NODE = 50  # Shards do not merge, and idle ones cost time.
 SEEDS_PER_DISTURBED_CLUSTER = 10
+NO_INFINITE_INTERVALS = "cannot subtract infinite timestamps"  # PostgreSQL has them from version 17 on.
 # Of the seeds from 10,000 to 11,049, these have one wrong answer of PostgreSQL 15 each. See docs/compatibility.md.
 MENDED_IN_18 = {10191, 10254, 10293, 10367, 10564, 10651, 10746, 10790, 10796, 10926}  # outer joins, ROLLUP and CUBE
 POSTGRES_IS_WRONG = (set() if VERSION == "18" else MENDED_IN_18) | {
@@ -57,7 +58,8 @@ def run(seed, theirs, ours, counts, refused, disturbance):
         want = got if got.state == "0A000" or lost_leader else theirs.ask(sql)
         reads = sql.startswith(("SELECT", "WITH"))
         counts["statements"] += 1
-        if want.state == "0A000" or lost_leader:
+        lacks_feature = want.state and want.message == NO_INFINITE_INTERVALS and not got.state
+        if want.state == "0A000" or lacks_feature or lost_leader:
             refused[("Isochrone: " if want is got else "PostgreSQL: ") + want.message] += 1
             if want is not got and not reads or sql.startswith(("CREATE T", "CREATE D")):
                 return
