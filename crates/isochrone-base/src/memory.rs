@@ -111,12 +111,12 @@ impl Budget {
 
     /// An account that holds nothing yet.
     pub fn account(self: &Arc<Budget>) -> Account {
-        Account { budget: self.clone(), held: 0, taken: 0, gauge: None }
+        Account { budget: self.clone(), share: self.share, held: 0, taken: 0, gauge: None }
     }
 
     /// As [`Budget::account`]; what it holds is also seen in `gauge`, which several may share.
     pub fn account_in(self: &Arc<Budget>, gauge: &Arc<AtomicUsize>) -> Account {
-        Account { budget: self.clone(), held: 0, taken: 0, gauge: Some(gauge.clone()) }
+        Account { budget: self.clone(), share: self.share, held: 0, taken: 0, gauge: Some(gauge.clone()) }
     }
 
     /// Is there room for a value of so many bytes that nobody keeps? The process keeps that room for this thread until its
@@ -284,6 +284,7 @@ impl fmt::Display for Size {
 #[derive(Debug)]
 pub struct Account {
     budget: Arc<Budget>,
+    share: usize,
     held: usize,
     /// Of the budget: `held`, rounded up.
     taken: usize,
@@ -292,6 +293,17 @@ pub struct Account {
 }
 
 impl Account {
+    /// The same account with a share of at most so many bytes.
+    pub fn limited_to(mut self, bytes: usize) -> Account {
+        self.share = self.share.min(bytes);
+        self
+    }
+
+    /// Bytes that it may hold.
+    pub fn share(&self) -> usize {
+        self.share
+    }
+
     /// Holds so many bytes more.
     #[inline]
     pub fn grow(&mut self, bytes: usize) -> Result<(), OutOfMemory> {
@@ -305,8 +317,8 @@ impl Account {
 
     #[cold]
     fn take(&mut self, held: usize, asked: usize) -> Result<(), OutOfMemory> {
-        if held > self.budget.share {
-            return Err(OutOfMemory { asked, limit: self.budget.share, of: Bound::Share });
+        if held > self.share {
+            return Err(OutOfMemory { asked, limit: self.share, of: Bound::Share });
         }
         // What holds little takes little: there may be very many such accounts.
         let taken = match held {

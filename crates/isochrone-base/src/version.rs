@@ -97,6 +97,8 @@ pub const UNDO_RECORDS: u32 = 4;
 pub const DURABLE_CLEANUP: u32 = 4;
 /// The files of a backup name their cluster version.
 pub const BACKUP_VERSIONS: u32 = 4;
+/// Nodes run the fragments of each other's queries.
+pub const FRAGMENTS: u32 = 4;
 /// A snapshot need not ask every node for its clock.
 pub const HUBS: u32 = 4;
 /// Nodes probe their links, share what they find, and relay messages for each other.

@@ -422,6 +422,7 @@ impl Settings {
 
     fn derive_eval(&mut self) {
         let get = |name: &str| self.get(name).expect("the name is in the table");
+        let number = |name, unit| units::parse_integer(&get(name), unit).map_or(0, i32::unsigned_abs);
         let eval = isochrone_types::Settings {
             // Parsed before it was stored.
             time_zone: TimeZone::parse(&get("TimeZone")).unwrap_or_else(|_| TimeZone::utc()),
@@ -438,6 +439,13 @@ impl Settings {
                 _ => DateOrder::Mdy,
             },
             pushdown_after_rows: get("pushdown_after_rows").parse().unwrap_or(0),
+            parallel: isochrone_types::settings::ParallelSettings {
+                workers_per_scan: number("max_parallel_workers_per_gather", None),
+                workers: number("max_parallel_workers", None),
+                table_pages: number("min_parallel_table_scan_size", Some(units::Unit::PAGES)),
+                index_pages: number("min_parallel_index_scan_size", Some(units::Unit::PAGES)),
+                is_forced: get("debug_parallel_query") != "off" || get("force_parallel_mode") != "off",
+            },
             vector_search: isochrone_types::search::vector::SearchSettings {
                 ef_search: get("hnsw.ef_search").parse().unwrap_or(1),
                 probes: get("ivfflat.probes").parse().unwrap_or(1),

@@ -7,7 +7,8 @@
 //! * `ops` operators; `scan` reading tables, within `spans`; `join`, `lookup`; `segments` input that is partly sorted
 //! * `group`; `distinct` (and set operations); `sorter`, with its `runs` on disk
 //! * `function` set-returning functions; `window`; `repeat` lateral joins and recursion; `spool` rows that are read again
-//! * `subquery` answers of subqueries, and `memo` those of correlated ones; `pushdown` long scans, at the shards
+//! * `subquery` answers of subqueries, and `memo` those of correlated ones; `pushdown` long scans, as programs
+//! * `parallel` the operators above a long scan, on all cores and at the nodes that have its rows
 //! * `insert`, with `conflict`; `dml` UPDATE and DELETE; `merge`; `fast` the short way for statements on one
 //!   row
 //! * `append` reads the partitions or children of a table, and `hierarchy` changes them
@@ -37,6 +38,7 @@ mod fast;
 mod functions;
 pub mod host;
 mod operators;
+mod parallel;
 pub mod sample;
 mod searches;
 pub mod writes;
@@ -71,6 +73,7 @@ use operators::ops::Op;
 pub use counting::count_edit;
 pub use fast::{insert_each, reads_one_key_at_most};
 pub use host::{Host, HostSession, Running};
+pub use parallel::server::FragmentServer;
 pub use writes::changes::{CopyBacklog, CopyStep};
 pub use writes::edit::put_edit;
 
@@ -126,6 +129,10 @@ pub(crate) struct State {
     scan_locks: bool,
     /// What the running change reads of its rows ([`writes::targets::omit_unused`]).
     target_columns: ColumnSet,
+    /// A scan has stopped in order to have its rest read in parallel.
+    has_handed_over: bool,
+    /// It is a worker's, whose grouping gives partial groups.
+    is_worker: bool,
 }
 
 impl State {
@@ -151,6 +158,8 @@ impl State {
             demand: operators::demand::ALL,
             scan_locks: false,
             target_columns: ColumnSet::ALL,
+            has_handed_over: false,
+            is_worker: false,
         }
     }
 
@@ -233,7 +242,7 @@ impl<'a> Exec<'a> {
 
     /// OP5: the bytes that an operator may count on.
     pub fn work_bytes(&self) -> usize {
-        self.state.memory.budget().share() / 16
+        self.state.memory.share() / 16
     }
 
     /// OP5: charges `bytes` more for an operator that holds `own`. False: nothing was charged, it is to go on in temporary files.
@@ -242,7 +251,7 @@ impl<'a> Exec<'a> {
             return self.state.charge(bytes).map(|()| true);
         }
         let memory = &mut self.state.memory;
-        Ok(memory.held() + bytes <= memory.budget().share() / 2 && memory.grow(bytes).is_ok())
+        Ok(memory.held() + bytes <= memory.share() / 2 && memory.grow(bytes).is_ok())
     }
 
     /// The newest value of a key, locked; waits for who holds it.

@@ -80,6 +80,14 @@ impl Database {
         }
     }
 
+    /// Does a strict zone hold rows of one of these tables, which are given by their oids?
+    pub fn pins_any(&self, catalog: &isochrone_catalog::CatalogSnapshot, tables: &[u32]) -> bool {
+        let policy = self.policy();
+        let is_pinned = |id| policy.zones_in(&keyspace::table_range(id)).any(|(_, zone)| zone.is_strict());
+        let mut tables = tables.iter().filter_map(|oid| catalog.table_by_oid(*oid));
+        policy.has_strict() && tables.any(|entry| is_pinned(entry.table.table_id))
+    }
+
     /// See [`isochrone_kv::Gateway::confined_keys`].
     pub(crate) fn confined_keys(&self, keys: &[&[u8]]) -> Vec<bool> {
         let policy = self.policy();

@@ -25,6 +25,7 @@ use crate::advisory::NodeAdvisory;
 use crate::catalog_cache::CatalogCache;
 use crate::cleanup::Cleanup;
 use crate::commits::CommitWatch;
+use crate::fragments::Fragments;
 use crate::gateways::{DatabaseGateway, Freezes};
 use crate::journal::Switches;
 use crate::locking::Locking;
@@ -58,6 +59,8 @@ pub struct Database {
     pub locking: Locking,
     /// What decides when the space of tables is freed.
     pub cleanup: Cleanup,
+    /// The workers of parallel queries.
+    pub fragments: Fragments,
     /// The keys of stored secrets and of tokens.
     pub secrets: Secrets,
     sequences: Arc<NodeSequences>,
@@ -95,6 +98,7 @@ impl Database {
             sessions: LocalSessions::default(),
             locking: Locking::new(&services),
             cleanup: Cleanup::default(),
+            fragments: Fragments::default(),
             sequences: Arc::new(NodeSequences::new(store.clone(), env.timer.clone())),
             notifier: Notifier::new(store.clone(), env.timer.clone()),
             statistics: Statistics::new(env.memory.limit()),

@@ -227,6 +227,9 @@ impl Gateway for DatabaseGateway {
             if crate::advisory::is_request(&message) {
                 return db.advisory().answer(from, message).await.map_err(|e| e.to_string());
             }
+            if message.starts_with(&crate::fragments::HEAD) {
+                return db.fragments.answer(&db, from, message).await;
+            }
             if crate::sessions::is_request(&message) {
                 return crate::sessions::answer(&db, message).await;
             }

@@ -23,6 +23,7 @@ pub mod database;
 pub mod defaults;
 pub mod dropped;
 pub mod etcd;
+pub mod fragments;
 pub mod gateways;
 mod ids;
 pub mod journal;

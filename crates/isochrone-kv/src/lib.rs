@@ -34,7 +34,7 @@ pub use error::{Conflict, Error};
 pub use isochrone_placement::row_ids;
 pub use lock::{Lock, LockMode};
 pub use options::{ClockWaits, Committed, Deferral, Isolation, LOCK_WAIT_MAX, Snapshot, TxnOptions};
-pub use read::{BatchRead, Computed, Found, Offer, Page, Read, ReadAs, ScanOptions, Validate};
+pub use read::{BatchRead, Computed, Covered, Found, Offer, Page, Read, ReadAs, ScanOptions, Validate};
 pub use sort::by_key::{Sorted, Sorter};
 pub use status::{ClockInfo, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow};
 pub use store::{Backfill, Gateway, KvStore, TemporaryRows, Told};

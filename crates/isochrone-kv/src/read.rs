@@ -148,12 +148,23 @@ pub struct ScanOptions {
 /// The answer to [`KvTxn::compute`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Offer {
+    /// The first keys of the range, or all of them.
+    pub covered: Covered,
+    /// What the program has made of their rows.
+    pub output: Bytes,
+}
+
+/// Keys that were read for a transaction, but not by it. See [`KvTxn::accept`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Covered {
     /// The snapshot that was read.
     pub who: ReadAs,
-    /// The keys that it is about.
-    pub covered: KeyRange,
-    /// What the shard said. Its cuts ascend, inside the range.
-    pub computed: Computed,
+    /// The keys.
+    pub range: KeyRange,
+    /// How many rows were read there.
+    pub rows: usize,
+    /// None of them, deletions included, was committed above this (R24).
+    pub newest: Timestamp,
 }
 
 /// Who reads, and when.
@@ -187,14 +198,9 @@ pub struct Computed {
     pub output: Bytes,
     /// How many rows it saw.
     pub rows: u32,
-    /// Where the rest of the range begins, and then ascending keys that cut the rest into parts for one
-    /// request each. Empty: the range is finished.
+    /// Where the rest of the range begins. Empty: the range is finished. Nodes of cluster version 3 add further
+    /// keys, which are not used.
     pub cuts: Vec<Key>,
     /// No row that it saw, deletions included, was committed above this (R24).
     pub newest: Timestamp,
-}
-
-impl Computed {
-    /// Cuts in one answer. The answer for the last part has further ones.
-    pub const CUTS_MAX: usize = 128;
 }

@@ -9,8 +9,8 @@ use isochrone_placement::{Policy, Settings};
 
 use crate::changes::{Window, WindowRequest};
 use crate::{
-    BoxFuture, ClockInfo, Error, KvTxn, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TempSpace,
-    TxnInfo, TxnOptions, WalRow,
+    BoxFuture, ClockInfo, Error, KvTxn, LockRow, NodeInfo, ReadAs, ReplicaInfo, RowWait, ShardInfo,
+    TempSpace, TxnInfo, TxnOptions, WalRow,
 };
 
 /// The timestamps of a [`KvStore::backfill`].
@@ -70,6 +70,14 @@ pub trait Gateway: Send + Sync {
 pub trait KvStore: Send + Sync {
     /// Begins a transaction; its snapshot is now, above everything this node has acknowledged (R25).
     fn begin(&self, options: TxnOptions) -> Box<dyn KvTxn>;
+    /// Begins a reader for another transaction, which may be at another node ([`KvTxn::lend_snapshot`]). It
+    /// does not see the writes of that one, and fails where the snapshot would have to move.
+    fn begin_reader(&self, who: ReadAs) -> Box<dyn KvTxn>;
+    /// The node that should read a key at this snapshot, and the range of its shard around it. It is a hint.
+    fn best_reader(&self, who: &ReadAs, key: &[u8]) -> (NodeId, KeyRange);
+    /// At most `count` ascending keys that cut the beginning of a range into parts of about 512 KiB. It reads
+    /// no row, and gives none without a replica at this node.
+    fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key>;
     /// The clock.
     fn now(&self) -> Timestamp;
     /// Up to which timestamp this node can answer reads of these ranges by itself, without waiting (R6): the
@@ -151,6 +159,13 @@ pub trait KvStore: Send + Sync {
     /// Delivers a message to one other node ([`Gateway::told`]), in one attempt. `Err`: there is no answer
     /// within `wait_max`, or a refusal; the node may have heard it all the same.
     fn ask_gateway(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>>;
+    /// The same on a stream of its own, for messages or answers so large that they would hold up others.
+    fn ask_in_bulk(
         &self,
         node: NodeId,
         message: Bytes,

@@ -7,8 +7,8 @@ use std::time::Duration;
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, Value};
 
 use crate::{
-    BatchRead, BoxFuture, Columns, Deferral, Error, Found, Isolation, Lock, LockMode, Offer, Page, Read,
-    ScanOptions, Validate,
+    BatchRead, BoxFuture, Columns, Covered, Deferral, Error, Found, Isolation, Lock, LockMode, Offer, Page,
+    Read, ReadAs, ScanOptions, Validate,
 };
 #[cfg(doc)]
 use crate::{Snapshot, TxnOptions};
@@ -156,14 +156,18 @@ pub trait KvTxn: Send {
         range: &'a KeyRange,
         after: Timestamp,
     ) -> BoxFuture<'a, Result<Vec<(Key, Timestamp)>, Error>>;
-    /// Has a shard run a program over the first rows of a range. Many may be under way, on any thread. An
-    /// answer counts only after [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
+    /// Has a shard run a program over the first rows of a range. An answer counts only after
+    /// [`KvTxn::accept`]; without one, whatever the reason, a scan reads those rows.
     fn compute(&self, range: KeyRange, program: Bytes) -> BoxFuture<'static, Option<Offer>>;
-    /// Takes an answer as if its rows, or these columns of them, had been scanned now. False: the snapshot
-    /// has moved, or the transaction has written there.
+    /// The snapshot, for [`crate::KvStore::begin_reader`]. `None`: no such read would be accepted now.
+    fn lend_snapshot(&self) -> Option<ReadAs>;
+    /// Of such a reader: ranges that cover all that it has read since the last call.
+    fn take_covered(&mut self) -> Vec<Covered>;
+    /// Takes keys as if their rows, or these columns of them, had been scanned now. False: the snapshot has
+    /// moved, or the transaction has written there.
     fn accept<'a>(
         &'a mut self,
-        offer: &'a Offer,
+        covered: &'a Covered,
         columns: Option<Columns>,
     ) -> BoxFuture<'a, Result<bool, Error>>;
 

@@ -9,8 +9,9 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, RangeSet, ShardId, Timestamp,
 use isochrone_consensus::Handle;
 use isochrone_kv::placement::Placement;
 use isochrone_kv::{
-    ClockInfo, Error, Gateway, LockRow, NodeInfo, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow,
+    ClockInfo, Error, Gateway, LockRow, NodeInfo, ReadAs, ReplicaInfo, RowWait, ShardInfo, TxnInfo, WalRow,
 };
+use isochrone_net::Lane;
 use isochrone_placement::leave_no_gap;
 use isochrone_shard::LocalShards;
 use isochrone_shard::api::{BoxFuture, Record, ShardClient};
@@ -325,6 +326,15 @@ impl NodeServices for Services {
         })
     }
 
+    fn best_reader(&self, who: &ReadAs, key: &[u8]) -> NodeId {
+        let spans_regions = self.placement().is_some_and(|placement| placement.spans_regions());
+        self.cluster.router.best_reader(who, key, spans_regions)
+    }
+
+    fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key> {
+        self.local.cuts(range, count)
+    }
+
     fn bytes_here(&self, range: &KeyRange) -> Option<u64> {
         let shards = self.local.shards();
         let is_here = RangeSet::from(shards.ranges(range)).contains_range(range);
@@ -480,7 +490,16 @@ impl NodeServices for Services {
         message: Bytes,
         wait_max: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Error>> {
-        Box::pin(self.cluster.liveness.ask(node, message, wait_max))
+        Box::pin(self.cluster.liveness.ask(node, Lane::Main, message, wait_max))
+    }
+
+    fn ask_in_bulk(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(self.cluster.liveness.ask(node, Lane::Bulk, message, wait_max))
     }
 
     fn update_clock(&self, theirs: Timestamp) -> Result<(), Error> {

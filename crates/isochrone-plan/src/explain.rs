@@ -22,7 +22,7 @@ pub use self::document::{Explained, Format, Shown};
 pub(crate) use self::expressions::Labels;
 
 /// What EXPLAIN ANALYZE counts of a node, over all its openings. Times include the node's inputs.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct NodeStats {
     /// Rows that came out.
     pub rows: u64,
@@ -42,6 +42,42 @@ pub struct NodeStats {
     pub startup_micros: u64,
     /// Microseconds spent in all.
     pub micros: u64,
+    /// Of the top of a fragment: where its parts ran.
+    pub parallel: Option<Box<ParallelStats>>,
+}
+
+impl NodeStats {
+    /// Adds the rows and openings that a worker has counted.
+    pub fn add(&mut self, part: &NodeStats) {
+        self.rows += part.rows;
+        self.loops += part.loops;
+        self.read += part.read;
+        self.examined += part.examined;
+        self.at_shards += part.at_shards;
+    }
+}
+
+/// Where the parts of a parallel scan ran, with the operators above it.
+#[derive(Clone, Debug, Default)]
+pub struct ParallelStats {
+    /// The most parts that were under way at once.
+    pub workers: u64,
+    /// How many parts the workers of each node have finished.
+    pub parts: BTreeMap<isochrone_base::NodeId, u64>,
+    /// How many the session has read itself.
+    pub in_session: u64,
+    /// What the workers have done for the operator above, such as "Aggregate".
+    pub partial: Option<&'static str>,
+}
+
+impl ParallelStats {
+    fn show(&self, step: &mut Step) {
+        let at_nodes = self.parts.iter().map(|(node, parts)| format!("{parts} at node {node}"));
+        let in_session = (self.in_session > 0).then(|| format!("{} in the session", self.in_session));
+        step.detail("Workers Launched", Value::Count(self.workers));
+        step.detail("Parts", Value::List(at_nodes.chain(in_session).collect()));
+        step.detail("Partial Step", Value::Text(self.partial.unwrap_or_default().to_owned()));
+    }
 }
 
 struct Printer<'a> {
@@ -174,7 +210,7 @@ fn item_label(item: &ApplyItem) -> String {
 
 impl Printer<'_> {
     fn counted(&self, id: usize) -> Option<NodeStats> {
-        self.stats?.get(id).copied()
+        self.stats?.get(id).cloned()
     }
 
     fn figures(&self, id: usize, cost: Cost, rows: f64, cols: &[ColId]) -> Figures {
@@ -228,6 +264,7 @@ impl Printer<'_> {
         let at = self.push(step_of(&node.op), depth, self.figures(top.id, top.cost, top.rows, &top.cols));
         self.inputs(node, depth + 1);
         let mut filters = Vec::new();
+        let parallel = layers.iter().find_map(|layer| self.counted(layer.id)?.parallel);
         for layer in layers.into_iter().rev() {
             if let NodeOp::Filter { predicate, .. } | NodeOp::Virtual { filter: Some(predicate), .. } =
                 &layer.op
@@ -242,15 +279,16 @@ impl Printer<'_> {
         }
         if let NodeOp::Scan(scan) = &node.op {
             self.scan_details(at, scan, filters);
-            return at;
+        } else {
+            let (details, own) = (self.details(node), self.counted(node.id).unwrap_or_default());
+            let step = &mut self.out.steps[at];
+            details.into_iter().for_each(|(name, value)| step.detail(name, value));
+            step.filter(conjunction(filters), own.rows);
+            if own.spilled > 0 {
+                step.detail("Disk Usage", Value::Kilobytes(own.spilled.div_ceil(1 << 10)));
+            }
         }
-        let (details, own) = (self.details(node), self.counted(node.id).unwrap_or_default());
-        let step = &mut self.out.steps[at];
-        details.into_iter().for_each(|(name, value)| step.detail(name, value));
-        step.filter(conjunction(filters), own.rows);
-        if own.spilled > 0 {
-            step.detail("Disk Usage", Value::Kilobytes(own.spilled.div_ceil(1 << 10)));
-        }
+        parallel.inspect(|parallel| parallel.show(&mut self.out.steps[at]));
         at
     }
 
@@ -359,7 +397,7 @@ impl Printer<'_> {
             step.detail("Skipped Columns", Value::Count(1));
         }
         let filters = scan.filter.iter().flat_map(Expr::conjuncts).map(text).chain(above);
-        step.filter(conjunction(filters.collect()), stats.map_or(0, |stats| stats.examined));
+        step.filter(conjunction(filters.collect()), stats.as_ref().map_or(0, |stats| stats.examined));
         let Some(stats) = stats else { return };
         step.detail("Rows Read", Value::Count(stats.read));
         if stats.at_shards > 0 {

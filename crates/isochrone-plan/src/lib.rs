@@ -13,7 +13,7 @@
 //! * [`hierarchy`] tables with partitions or children
 //! * `explain` plans as text
 //!
-//! Missing: statistics of several columns together, merge joins, joins in parallel or at the shards.
+//! Missing: statistics of several columns together, and merge joins.
 
 mod barrier;
 pub mod batch;
@@ -54,7 +54,7 @@ use crate::bind::{Binder, Bound};
 use crate::table::TableWriter;
 use node::{Node, NodeOp, SubPlan};
 
-pub use explain::{Explained, Format, NodeStats, Shown, explained};
+pub use explain::{Explained, Format, NodeStats, ParallelStats, Shown, explained};
 pub use physical::locking::{LockPlan, LockTarget};
 pub use writes::cascade::Cascade;
 pub use writes::dml::{ConflictAction, ConflictPlan, DeletePlan, InsertColumn, InsertPlan, UpdatePlan};
@@ -197,6 +197,51 @@ impl std::ops::Deref for Plan {
 }
 
 impl Plan {
+    /// A plan of operators that were copied from another one, which has so many nodes. They use no parameter,
+    /// outer column, subquery or routine.
+    pub fn of_fragment(root: Node, nodes: usize) -> Plan {
+        let tree = || PlanTree {
+            kind: PlanKind::Query { node: Box::new(root), slots: Vec::new() },
+            ctes: Vec::new(),
+            subs: Vec::new(),
+            changes: Vec::new(),
+            triggers: Default::default(),
+            members: Default::default(),
+            assumptions: Default::default(),
+        };
+        Plan {
+            tree: Tree::new(Depth::Shallow, tree),
+            params: Vec::new(),
+            columns: None,
+            domains: Vec::new(),
+            collations: Vec::new(),
+            row_collations: None,
+            value_collations: None,
+            outers: 0,
+            nodes,
+            extra_bytes: 0,
+            calls: false,
+            calls_volatile: false,
+            calls_stable: false,
+            pauses: false,
+            locks: false,
+            is_short: false,
+            statistics: Vec::new(),
+            wants_constants: false,
+            is_for_cursor: false,
+            literal_types: None,
+            procedure: None,
+            read_only: true,
+            refusal: None,
+            settings_dependent: false,
+            constants: Vec::new(),
+            tables: Vec::new(),
+            locked_first: Vec::new(),
+            cascades: Vec::new(),
+            labels: Default::default(),
+        }
+    }
+
     /// The stack that walks over it need.
     pub fn depth(&self) -> Depth {
         self.tree.depth()

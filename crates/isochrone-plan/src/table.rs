@@ -143,6 +143,11 @@ impl TableReader {
         [true, false].map(|first| self.only(|slot| early.contains(&slot) == first))
     }
 
+    /// The slots of the leading columns of the key that it reads, as far as it has them.
+    pub fn key_slots(&self) -> impl Iterator<Item = usize> {
+        self.key.iter().map_while(|(_, _, slot)| *slot)
+    }
+
     /// Where its columns lie, for a program. `None`: it cannot be told.
     pub fn places(&self) -> Option<Vec<Column>> {
         let place = |(slot, absent): (usize, &Datum)| {

@@ -31,8 +31,8 @@ use std::thread::Thread;
 use std::time::Duration;
 
 use isochrone_base::memory::{Budget, SMALL_BYTES};
+use isochrone_env::Env;
 use isochrone_env::os::ThreadClock;
-use isochrone_env::{Clock, Env};
 use isochrone_types::{Error, Interrupt, Scheduler, SqlState};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -98,6 +98,7 @@ struct Shared {
     permits: Arc<Permits>,
     memory: Arc<Budget>,
     monitor: Thread,
+    runtime: Option<Handle>,
 }
 
 impl Processors {
@@ -112,16 +113,17 @@ impl Processors {
         runtime: Handle,
         memory: Arc<Budget>,
     ) -> std::io::Result<()> {
-        let (this, count) = (Arc::downgrade(self), count.max(1));
+        let (this, count, watched) = (Arc::downgrade(self), count.max(1), runtime.clone());
         let thread = std::thread::Builder::new()
             .name("scheduler".into())
-            .spawn(move || monitor(&this, count, &runtime))?;
+            .spawn(move || monitor(&this, count, &watched))?;
         let shared = Shared {
             count,
             admission: Admission::new(count),
             permits: Permits::new(count),
             memory,
             monitor: thread.thread().clone(),
+            runtime: Some(runtime),
         };
         assert!(self.shared.set(shared).is_ok(), "processors are shared once");
         Ok(())
@@ -132,7 +134,14 @@ impl Processors {
         let (admission, permits, memory) = (Admission::new(1), Permits::new(1), Budget::unlimited());
         assert!(
             self.shared
-                .set(Shared { count: 1, admission, permits, memory, monitor: std::thread::current() })
+                .set(Shared {
+                    count: 1,
+                    admission,
+                    permits,
+                    memory,
+                    monitor: std::thread::current(),
+                    runtime: None
+                })
                 .is_ok()
         );
     }
@@ -142,23 +151,16 @@ impl Processors {
         self.shared.get().map_or(1, |shared| shared.count)
     }
 
-    /// Runs work beside its statement, in a time slice of a long one (TU1, TU4). Its first poll computes, for some milliseconds at most;
-    /// later ones only take an answer. Gives also the nanoseconds of that poll.
-    pub async fn help<F: Future>(&self, clock: &dyn Clock, work: F) -> (F::Output, u64) {
-        let permit = match self.shared.get() {
-            Some(shared) => shared.permits.request(SPENT_TICKS_MAX).await.ok(),
-            None => None,
-        };
-        let (mut work, mut slice, mut ran_ns) = (pin!(work), Some((permit, clock.monotonic_ns())), 0);
-        let output = poll_fn(|cx| {
-            let poll = work.as_mut().poll(cx);
-            if let Some((_permit, began_ns)) = slice.take() {
-                ran_ns = clock.monotonic_ns().saturating_sub(began_ns);
-            }
-            poll
-        })
-        .await;
-        (output, ran_ns)
+    /// The runtime of the sessions; before [`Processors::share`], that of the caller.
+    pub fn runtime(&self) -> Handle {
+        self.shared.get().and_then(|shared| shared.runtime.clone()).unwrap_or_else(Handle::current)
+    }
+
+    /// Runs a part of a long statement in time slices (TU1, TU4). The part has an activity of its own.
+    pub async fn run_part<F: Future>(self: &Arc<Self>, activity: &Arc<Activity>, work: F) -> F::Output {
+        let entry = SchedulerEntry::new(self, activity);
+        entry.spent.store(SPENT_TICKS_MAX, Ordering::Relaxed);
+        activity.watch(entry.run(pin!(work))).await
     }
 
     fn entries(&self) -> MutexGuard<'_, Vec<(Weak<SchedulerEntry>, Seen)>> {

@@ -27,6 +27,7 @@ isochrone_base::bugs! {
         "a reader moves its timestamp without looking at what it read before";
     "external-readers-do-not-wait" [CH5]
         "an external reader's answer leaves before what it saw is certainly in the past";
+    "reader-takes-its-own-snapshot" [SIM1] "each part of a parallel scan is read at its node's present";
     "uncertainty-ignored" [CH5 CH6] "a reader has no uncertainty window";
     "log-in-order-of-arrival" [SIM40 SIM41] "changes are handed out shard by shard";
     "backfill-overwrites" [SIM18] "an index build writes entries that were changed after it read their rows";

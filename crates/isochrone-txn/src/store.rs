@@ -13,7 +13,7 @@ use isochrone_base::{Bytes, Key, KeyRange, NodeId, ShardId, Timestamp, TxnId, Va
 use isochrone_kv::changes::{Window, WindowRequest};
 use isochrone_kv::{
     Backfill, BoxFuture, ClockInfo, Error, Gateway, Isolation, KvStore, KvTxn, Lock, LockRow, NodeInfo,
-    ReplicaInfo, RowWait, ShardInfo, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
+    ReadAs, ReplicaInfo, RowWait, ShardInfo, Told, TxnInfo, TxnOptions, WalRow, counter_bytes, counter_value,
 };
 
 use crate::commit::{Request, commit_request};
@@ -55,6 +55,14 @@ pub trait NodeServices: Send + Sync {
     /// See [`KvStore::bytes_here`].
     fn bytes_here(&self, _range: &KeyRange) -> Option<u64> {
         None
+    }
+    /// See [`KvStore::best_reader`].
+    fn best_reader(&self, _who: &ReadAs, _key: &[u8]) -> NodeId {
+        self.node()
+    }
+    /// See [`KvStore::cuts`].
+    fn cuts(&self, _range: &KeyRange, _count: usize) -> Vec<Key> {
+        Vec::new()
     }
     /// See [`KvStore::schema_lease`].
     fn schema_lease(&self) -> Timestamp;
@@ -103,6 +111,15 @@ pub trait NodeServices: Send + Sync {
         message: Bytes,
         wait_max: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Error>>;
+    /// See [`KvStore::ask_in_bulk`].
+    fn ask_in_bulk(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        self.ask_gateway(node, message, wait_max)
+    }
     /// See [`KvStore::set_gateway`].
     fn set_gateway(&self, handler: Arc<dyn Gateway>);
 }
@@ -225,6 +242,18 @@ impl KvStore for Store {
 
     fn has_version(&self, since: u32) -> bool {
         self.coordinator.config.version.has(since)
+    }
+
+    fn begin_reader(&self, who: ReadAs) -> Box<dyn KvTxn> {
+        self.coordinator.begin_reader(who)
+    }
+
+    fn best_reader(&self, who: &ReadAs, key: &[u8]) -> (NodeId, KeyRange) {
+        (self.services.best_reader(who, key), self.coordinator.client.route_key(key))
+    }
+
+    fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key> {
+        self.services.cuts(range, count)
     }
 
     fn readable_here(&self, ranges: &[KeyRange]) -> Option<Timestamp> {
@@ -377,6 +406,15 @@ impl KvStore for Store {
         wait_max: Duration,
     ) -> BoxFuture<'_, Result<Bytes, Error>> {
         self.services.ask_gateway(node, message, wait_max)
+    }
+
+    fn ask_in_bulk(
+        &self,
+        node: NodeId,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
+        self.services.ask_in_bulk(node, message, wait_max)
     }
 
     fn set_gateway(&self, handler: Arc<dyn Gateway>) {

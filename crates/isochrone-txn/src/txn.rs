@@ -49,6 +49,7 @@ mod batches;
 mod cache;
 mod committing;
 mod context;
+mod delegation;
 mod failure;
 mod history;
 mod index_checks;
@@ -60,7 +61,6 @@ mod older;
 mod partial_rows;
 mod postponed;
 mod probes;
-mod pushdown;
 mod reading;
 mod requests;
 mod sharing;
@@ -78,6 +78,7 @@ use isochrone_shard::api::{self, ReadAs, ReadSpan};
 
 use self::batches::Batches;
 use self::context::Context;
+use self::delegation::Footprint;
 use self::failure::Failure;
 use self::index_checks::IndexChecks;
 pub use self::locks::LOCKS_MAX;
@@ -108,6 +109,8 @@ struct Txn {
     columns: ColumnSet,
     /// Of a block that may have to queue.
     permits: Option<Permits>,
+    /// Of a reader for another transaction, in place of the read set.
+    footprint: Option<Box<Footprint>>,
     /// X7.
     memory: Account,
 }
@@ -123,11 +126,17 @@ impl Coordinator {
         if matches!(options.snapshot, kv::Snapshot::At(_)) {
             options.external = None;
         }
-        let cx = Context { coordinator: self.clone(), id: self.new_txn_id(), options };
+        Txn::begin(Context { coordinator: self.clone(), id: self.new_txn_id(), options })
+    }
+}
+
+impl Txn {
+    #[inline]
+    fn begin(cx: Context) -> Box<Txn> {
         let (snapshot, error) = Snapshot::begin(&cx);
         let queues = cx.options.interactive && cx.is_serializable() && !cx.options.read_only;
         Box::new(Txn {
-            reads: empty_read_set(self),
+            reads: empty_read_set(&cx.coordinator),
             batches: Batches::default(),
             writes: Writes::default(),
             locks: Locks::default(),
@@ -137,15 +146,14 @@ impl Coordinator {
             index_checks: IndexChecks::new(snapshot.ts()),
             failure: Failure::permanent(error),
             columns: ColumnSet::ALL,
-            permits: queues.then(|| Permits::new(self.clone(), cx.id)),
+            permits: queues.then(|| Permits::new(cx.coordinator.clone(), cx.id)),
+            footprint: None,
             memory: cx.new_account(),
             snapshot,
             cx,
         })
     }
-}
 
-impl Txn {
     fn at_snapshot(&self) -> ReadAs {
         self.snapshot.who(&self.cx)
     }
@@ -158,7 +166,7 @@ impl Txn {
     /// A read-only transaction writes and locks nothing, and without a window its timestamp never moves (R8):
     /// nobody will ask what it has read.
     fn tracks_reads(&self) -> bool {
-        !self.cx.options.read_only || self.snapshot.has_window()
+        !self.cx.options.read_only || self.snapshot.has_window() && self.footprint.is_none()
     }
 
     /// R45. `None`: whole rows are recorded, if anything is.
@@ -276,6 +284,9 @@ impl Txn {
     async fn move_up(&mut self, to: Timestamp) -> Result<(), Error> {
         if to <= self.snapshot.ts() {
             return Ok(());
+        }
+        if self.footprint.is_some() {
+            return Err(Error::Serialization("a lent snapshot cannot move".into()));
         }
         self.leave_shared_snapshot().await?;
         self.cx.coordinator.metrics.moved_up.increment(1);

@@ -16,6 +16,7 @@ use std::cmp::Ordering;
 use crate::search::vector::{self, Vector};
 
 mod json;
+mod partial;
 mod regression;
 #[cfg(test)]
 mod tests;
@@ -74,7 +75,7 @@ enum Kind {
 }
 
 /// The aggregate that a call means.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct AggregateSpec {
     /// Its name.
     pub name: &'static str,
@@ -339,7 +340,7 @@ impl AggregateSpec {
         AggregateSpec { name: "aggregate", arg_types, result, kind: Kind::Defined }
     }
 
-    /// What a shard can keep of its rows, for [`AggState::add_folded`]. Not of floats, whose sums depend on the order.
+    /// What a program can keep of its rows, for [`AggState::add_partial`]. Not of floats, whose sums depend on the order.
     /// Nor of an aggregate that the shard's node may lack.
     pub fn fold(&self) -> Option<Fold> {
         self.exact_fold().filter(|_| !is_recent(self.name, &self.arg_types))
@@ -404,16 +405,21 @@ impl FloatSpread {
         }
     }
 
-    fn merge(&mut self, o: &FloatSpread) {
+    fn merge(&mut self, o: &FloatSpread) -> Result<()> {
         if self.n == 0.0 {
             *self = *o;
         } else if o.n != 0.0 {
+            let were_finite = self.squares.is_finite() && o.squares.is_finite();
             let d = self.sum / self.n - o.sum / o.n;
             let n = self.n + o.n;
             self.squares += o.squares + self.n * o.n * d * d / n;
-            self.sum += o.sum;
+            self.sum = add_float(self.sum, o.sum)?;
             self.n = n;
+            if were_finite && self.squares.is_infinite() {
+                return Err(overflow());
+            }
         }
+        Ok(())
     }
 }
 
@@ -442,14 +448,6 @@ impl AggState {
             }
             _ => self.update_other(d, args),
         }
-    }
-
-    /// Takes in so many values at once, by their [`AggregateSpec::fold`].
-    pub fn add_folded(&mut self, count: i64, value: &Datum) -> Result<()> {
-        let count = self.count.saturating_add(count);
-        self.update(std::slice::from_ref(value))?;
-        self.count = count;
-        Ok(())
     }
 
     fn update_other(&mut self, d: &Datum, args: &[Datum]) -> Result<()> {
@@ -652,7 +650,7 @@ impl AggState {
                     }
                     x.extend(y);
                 }
-                (Acc::Spread(x), Acc::Spread(y)) => x.merge(&y),
+                (Acc::Spread(x), Acc::Spread(y)) => x.merge(&y)?,
                 (Acc::Squares(x), Acc::Squares(y)) => **x = (x.0.add(&y.0)?, x.1.add(&y.1)?),
                 (_, Acc::Numeric(y)) => self.update_other(&Datum::Numeric(*y), &[])?,
                 (_, Acc::Interval(y)) => self.update_other(&Datum::Interval(y), &[])?,

@@ -172,6 +172,8 @@ pub struct Settings {
     pub transaction_time: i64,
     /// `pushdown_after_rows`: a scan reads so many rows of a range itself, before the shards compute. 0: all.
     pub pushdown_after_rows: u32,
+    /// What bounds parallel queries.
+    pub parallel: ParallelSettings,
     /// The values of [`crate::search::trigram::Measure::SETTINGS`].
     pub similarity_thresholds: Arc<[f64; 3]>,
     /// What steers the searches of vector indexes.
@@ -197,6 +199,21 @@ impl Settings {
     pub fn set_seed(&self, seed: f64) {
         self.seed.start(seed);
     }
+}
+
+/// When a scan is divided into parts, and how many of them run at once. By default none is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct ParallelSettings {
+    /// `max_parallel_workers_per_gather`
+    pub workers_per_scan: u32,
+    /// `max_parallel_workers`
+    pub workers: u32,
+    /// `min_parallel_table_scan_size`, in pages of 8 KiB.
+    pub table_pages: u32,
+    /// `min_parallel_index_scan_size`, in such pages.
+    pub index_pages: u32,
+    /// `debug_parallel_query` or `force_parallel_mode`: every scan is divided, and its first parts are tiny.
+    pub is_forced: bool,
 }
 
 /// The categories whose locale may format otherwise than C does. Such locales are not built.
@@ -245,6 +262,7 @@ impl Default for Settings {
             interval_style: IntervalStyle::Postgres,
             transaction_time: 0,
             pushdown_after_rows: 128,
+            parallel: ParallelSettings::default(),
             similarity_thresholds: [0.3, 0.6, 0.5].into(),
             vector_search: Default::default(),
             planner: Default::default(),

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use isochrone_base::memory::Account;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::hierarchy::Append;
+use isochrone_plan::node::Node;
 use isochrone_plan::scalar::eval::{RowRef, eval, eval_batch};
 use isochrone_types::{Datum, Error};
 
@@ -25,7 +26,13 @@ struct Input {
     /// In a merge: its last batch, with the keys as further columns, and its next row.
     batch: Batch,
     row: usize,
-    memory: Account,
+    memory: Option<Account>,
+}
+
+impl Input {
+    fn new(member: usize, op: Op) -> Box<Input> {
+        Box::new(Input { member, op, batch: Batch::default(), row: 0, memory: None })
+    }
 }
 
 /// An append in progress.
@@ -40,6 +47,21 @@ pub(crate) struct AppendRun {
 }
 
 impl AppendRun {
+    /// One that reads only this member, with this operator.
+    pub fn of_member(member: usize, op: Op) -> AppendRun {
+        AppendRun {
+            unopened: Some(Vec::new()),
+            current: Some(Input::new(member, op)),
+            waiting: VecDeque::new(),
+        }
+    }
+
+    /// Gives up the member that it is reading, and the numbers of those that would follow.
+    pub fn take_rest(&mut self) -> Option<(usize, Op, impl Iterator<Item = usize> + use<>)> {
+        let current = self.current.take()?;
+        Some((current.member, current.op, self.unopened.replace(Vec::new())?.into_iter().rev()))
+    }
+
     /// The operator that has given the last batch, unless the members are merged.
     pub fn source(&mut self) -> Option<&mut Op> {
         self.current.as_mut().filter(|input| input.batch.is_empty()).map(|input| &mut input.op)
@@ -48,6 +70,7 @@ impl AppendRun {
     /// `wanted`: so many rows may be enough.
     pub async fn next(
         &mut self,
+        node: &Node,
         append: &Append,
         wanted: Option<usize>,
         x: &mut Exec<'_>,
@@ -65,8 +88,15 @@ impl AppendRun {
         let keys = append.merge.iter().zip(width..);
         let keys =
             Vec::from_iter(keys.map(|(k, slot)| SortKey { slot, desc: k.desc, nulls_first: k.nulls_first }));
-        while let Some(mut input) = self.next_input(append, wanted.map(|rows| rows.min(share)), x) {
-            let Some(mut batch) = input.op.next(&append.members[input.member], x).await? else { continue };
+        while let Some(mut input) = self.next_input(append, wanted.map(|rows| rows.min(share))) {
+            let Some(mut batch) = input.op.next_for(Some(node), &append.members[input.member], x).await?
+            else {
+                if input.op.driver().is_some_and(|scan| scan.is_stopped()) {
+                    self.current = Some(input);
+                    return Ok(None);
+                }
+                continue;
+            };
             if keys.is_empty() {
                 self.current = Some(input);
                 return Ok(Some(batch));
@@ -74,25 +104,19 @@ impl AppendRun {
             for key in &append.merge {
                 batch.push_column(eval_batch(&key.expr, &batch, &x.cx())?);
             }
-            input.memory.set(batch.memory_bytes())?;
+            input.memory.get_or_insert_with(|| x.activity.account()).set(batch.memory_bytes())?;
             (input.batch, input.row) = (batch, 0);
             self.enqueue(input, &keys);
         }
         Ok(Some(self.merged(width, &keys)).filter(|batch| !batch.is_empty()))
     }
 
-    fn next_input(&mut self, append: &Append, wanted: Option<usize>, x: &Exec<'_>) -> Option<Box<Input>> {
+    fn next_input(&mut self, append: &Append, wanted: Option<usize>) -> Option<Box<Input>> {
         self.current.take().or_else(|| {
             let member = self.unopened.as_mut()?.pop()?;
             let mut op = Op::new(&append.members[member]);
             wanted.into_iter().for_each(|rows| op.want(&append.members[member], rows));
-            Some(Box::new(Input {
-                member,
-                op,
-                batch: Batch::default(),
-                row: 0,
-                memory: x.activity.account(),
-            }))
+            Some(Input::new(member, op))
         })
     }
 

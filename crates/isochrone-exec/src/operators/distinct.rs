@@ -140,7 +140,7 @@ impl DistinctRun {
             return Err(Error::internal("the state of DISTINCT does not fit its node"));
         };
         loop {
-            while let Some(b) = self.segments.next(input, presorted, x).await? {
+            while let Some(b) = self.segments.next(Some(node), input, presorted, x).await? {
                 if let Some(new) = self.seen.sift(b, on, x)? {
                     return Ok(Some(new));
                 }

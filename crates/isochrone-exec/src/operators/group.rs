@@ -10,6 +10,7 @@ use isochrone_plan::expr::Expr;
 use isochrone_plan::node::{AggregateNode, Node, NodeOp};
 use isochrone_plan::rel::GroupingSet;
 use isochrone_plan::scalar::eval::{EvalCx, RowRef, at_hand, eval, eval_true};
+#[cfg(doc)]
 use isochrone_types::pushdown::Output;
 use isochrone_types::{AggState, Datum, Error};
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -24,6 +25,14 @@ use crate::operators::sorter::{Sorted, Sorter, hash_key};
 
 /// Bytes after which a grouping pays for what it keeps: a row may bring large values.
 const UNPAID_BYTES: usize = 256 << 10;
+
+/// A partial group takes about so many times its values when the grouping keeps it.
+const GROUP_FACTOR: usize = 4;
+
+/// May a grouping be given partial groups of so many bytes? It cannot put them off.
+pub(crate) fn fits_as_groups(bytes: usize, x: &Exec<'_>) -> bool {
+    bytes * GROUP_FACTOR <= x.work_bytes()
+}
 
 /// One group's aggregates.
 struct Group {
@@ -223,7 +232,7 @@ impl<'p> Groups<'p> {
         Ok(())
     }
 
-    /// Adds what a shard has made of some rows ([`Output::Groups`]), of so many keys.
+    /// Adds what a worker or a program ([`Output::Groups`]) has made of some rows, of so many keys.
     fn merge(&mut self, partial: &Batch, keys: usize) -> Result<(), Error> {
         for r in 0..partial.len() {
             let key = (0..keys).map(|column| partial.get(column, r));
@@ -233,7 +242,7 @@ impl<'p> Groups<'p> {
             for (i, state) in self.all[at].states.iter_mut().enumerate() {
                 let [count, value] = [0, 1].map(|n| partial.get(keys + 2 * i + n, r));
                 self.unpaid += kept(&self.aggregates[i], state, std::slice::from_ref(value));
-                state.add_folded(
+                state.add_partial(
                     count.as_i64().ok_or_else(|| Error::internal("a partial group has no count"))?,
                     value,
                 )?;
@@ -274,7 +283,8 @@ impl AggregateRun {
                 }
             } else if self.ready.is_none() || self.segments.advance() {
                 self.later =
-                    read_input(&mut groups, &mut self.segments, input, [keys, presorted], sets, x).await?;
+                    read_input(&mut groups, &mut self.segments, [node, input], [keys, presorted], sets, x)
+                        .await?;
             } else {
                 return Ok(None);
             }
@@ -287,7 +297,7 @@ impl AggregateRun {
 async fn read_input(
     groups: &mut Groups<'_>,
     segments: &mut Segments,
-    input: &Node,
+    [node, input]: [&Node; 2],
     [keys, presorted]: [&[Expr]; 2],
     sets: &[GroupingSet],
     x: &mut Exec<'_>,
@@ -307,8 +317,17 @@ async fn read_input(
     let width = input.cols.len() + keys.len() + 1;
     // Once there is no room: rows of other groups, and those that it has yet to get.
     let mut later: Option<(Sorter, Batch)> = None;
-    while let Some(mut b) = segments.next(input, presorted, x).await? {
-        if segments.input.pushdown().is_some_and(|scan| scan.gave_groups()) {
+    loop {
+        if later.is_some() {
+            // Only rows can be put off.
+            segments.input.give_only_rows();
+        } else if let Some(scan) = segments.input.pushdown().filter(|scan| may_push && !scan.has_output) {
+            scan.set_output(translate::groups(keys, groups.aggregates, &x.cx()).unwrap_or_default());
+        }
+        let Some(mut b) = segments.next(later.is_none().then_some(node), input, presorted, x).await? else {
+            break;
+        };
+        if segments.input.gave_groups() {
             groups.merge(&std::mem::take(&mut b), keys.len())?;
             if !groups.pay(x)? {
                 later.get_or_insert_with(|| (Sorter::by_last(width), Batch::empty(width)));
@@ -352,14 +371,6 @@ async fn read_input(
         }
         if let Some((sorter, rows)) = &mut later {
             sorter.push(std::mem::replace(rows, Batch::empty(width)), x)?;
-        }
-        match segments.input.pushdown() {
-            // Only rows can be put off.
-            Some(scan) if later.is_some() => scan.set_output(Output::Rows),
-            Some(scan) if may_push && !scan.has_output => {
-                scan.set_output(translate::groups(keys, groups.aggregates, &x.cx()).unwrap_or_default())
-            }
-            _ => {}
         }
     }
     match later {

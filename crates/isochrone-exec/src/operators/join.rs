@@ -1,61 +1,34 @@
 //! Joins by hash and by loop. Output is made a batch at a time, so that no join holds more than its right side.
 
 mod parts;
+mod table;
+mod windows;
 
-use std::hash::Hasher;
+use std::sync::Arc;
 
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::expr::{Expr, Kind};
 use isochrone_plan::node::{Node, NodeOp};
 use isochrone_plan::rel::JoinKind;
 use isochrone_plan::scalar::eval::{RowRef, eval_batch, eval_true};
-use isochrone_types::pushdown::Bloom;
-use isochrone_types::{Datum, Error, hash};
-use rustc_hash::{FxHashMap, FxHasher};
+use isochrone_types::{Datum, Error};
 
 use self::parts::{Parts, Side};
+pub(crate) use self::table::JoinTable;
+use self::table::{NONE, hash_of, right_bytes};
+use self::windows::Windows;
 use crate::operators::ops::Op;
 use crate::operators::sorter::{Sorted, Sorter};
 use crate::operators::{branches, demand};
 use crate::{BATCH_WORK, Exec};
 
-/// No further row in a chain.
-const NONE: u32 = u32::MAX;
-/// What a row costs in a [`HashIndex`] beside its keys: the map is half empty after it has grown.
-const CHAIN_BYTES: usize = 40;
 /// Pairs of rows looked at between two pauses.
 const CANDIDATES_MAX: usize = 1 << 16;
-
-/// A [`Bloom`] filter of more keys would not stay in a processor's cache.
-const FILTERED_KEYS_MAX: usize = 1 << 18;
-
-/// The right side's rows by the hash of their keys.
-struct HashIndex {
-    heads: FxHashMap<u64, u32>,
-    next: Vec<u32>,
-    keys: Vec<Vec<Datum>>,
-}
-
-fn hash_of<'d>(values: impl Iterator<Item = &'d Datum>) -> Option<u64> {
-    let mut h = FxHasher::default();
-    for v in values {
-        if v.is_null() {
-            return None;
-        }
-        hash(v, &mut h);
-    }
-    Some(h.finish())
-}
-
-/// What rows of the right side cost with their index of so many keys, but for what lies behind computed keys.
-fn right_bytes(rows: &Batch, keys: usize) -> usize {
-    let indexed = if keys == 0 { 0 } else { keys * size_of::<Datum>() + CHAIN_BYTES };
-    rows.memory_bytes() + rows.len() * (1 + indexed)
-}
 
 /// What a join's node says.
 #[derive(Clone, Copy)]
 struct Join<'p> {
+    node: &'p Node,
     kind: JoinKind,
     left: &'p Node,
     right: &'p Node,
@@ -67,10 +40,17 @@ struct Join<'p> {
 impl<'p> Join<'p> {
     fn of(node: &'p Node) -> Result<Join<'p>, Error> {
         match &node.op {
-            NodeOp::HashJoin { kind, left, right, left_keys, right_keys, residual, .. } => {
-                Ok(Join { kind: *kind, left, right, left_keys, right_keys, residual: residual.as_ref() })
-            }
+            NodeOp::HashJoin { kind, left, right, left_keys, right_keys, residual, .. } => Ok(Join {
+                node,
+                kind: *kind,
+                left,
+                right,
+                left_keys,
+                right_keys,
+                residual: residual.as_ref(),
+            }),
             NodeOp::LoopJoin { kind, left, right, residual } => Ok(Join {
+                node,
                 kind: *kind,
                 left,
                 right,
@@ -88,8 +68,12 @@ pub(crate) struct JoinRun {
     pub(crate) left: Op,
     /// Only its first rows may be wanted.
     pub(crate) ends_early: bool,
-    right: Option<Batch>,
-    index: Option<HashIndex>,
+    is_open: bool,
+    /// It reads one part of a parallel scan.
+    is_part: bool,
+    right: Option<Arc<JoinTable>>,
+    /// If the sides are aligned: `right` has only the partners of `batch`.
+    windows: Option<Box<Windows>>,
     right_matched: Vec<bool>,
     batch: Option<Batch>,
     left_keys: Vec<Vec<Datum>>,
@@ -115,8 +99,10 @@ impl JoinRun {
         JoinRun {
             left,
             ends_early: false,
+            is_open: false,
+            is_part: false,
             right: None,
-            index: None,
+            windows: None,
             right_matched: Vec::new(),
             batch: None,
             left_keys: Vec::new(),
@@ -130,6 +116,16 @@ impl JoinRun {
             out_numbers: Vec::new(),
             ordered: None,
         }
+    }
+
+    /// Its whole right side, for the parts of a parallel scan. They do without if the sides are aligned.
+    pub fn table(&self) -> Option<Arc<JoinTable>> {
+        self.right.clone().filter(|_| self.windows.is_none())
+    }
+
+    /// Before the first batch: it is such a part, and this is what [`JoinRun::table`] gave.
+    pub fn share(&mut self, table: Option<Arc<JoinTable>>) {
+        (self.right, self.is_part) = (table, true);
     }
 
     /// Reads the first rows of the left side and their keys. Were they all?
@@ -187,7 +183,7 @@ impl JoinRun {
     /// False: there is none.
     async fn next_part(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<bool, Error> {
         let Some(parts) = &mut self.parts else { return Ok(false) };
-        (self.right, self.index) = (Some(Batch::default()), None);
+        self.right = Some(Arc::default());
         x.state.release(std::mem::take(&mut self.charged));
         let Some((all, charged)) = parts.next_right(join.right.cols.len(), join.right_keys.len(), x).await?
         else {
@@ -199,93 +195,82 @@ impl JoinRun {
 
     /// Makes these rows the right side.
     fn index(&mut self, all: Batch, join: Join<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
-        let (kind, keys) = (join.kind, join.right_keys);
-        if u32::try_from(all.len()).is_err() || all.len() as u32 == NONE {
-            return Err(Error::new(
-                isochrone_types::SqlState::PROGRAM_LIMIT_EXCEEDED,
-                "a join's side has too many rows",
-            ));
-        }
-        if !keys.is_empty() {
-            let mut columns = Vec::new();
-            for k in keys {
-                let column = eval_batch(k, &all, &x.cx())?;
-                if !matches!(k.kind, Kind::Slot(_)) {
-                    let bytes = column.iter().map(Datum::extent).sum();
-                    x.state.charge(bytes)?;
-                    self.charged += bytes;
-                }
-                columns.push(column);
-            }
-            let mut heads = FxHashMap::with_capacity_and_hasher(all.len(), Default::default());
-            let mut next = vec![NONE; all.len()];
-            // Backwards, so that chains run in the order of the rows.
-            for r in (0..all.len()).rev() {
-                x.eval.settings.interrupt.check()?;
-                if let Some(h) = hash_of(columns.iter().map(|c| &c[r])) {
-                    next[r] = heads.insert(h, r as u32).unwrap_or(NONE);
-                }
-            }
-            self.index = Some(HashIndex { heads, next, keys: columns });
-        }
-        if kind == JoinKind::Full {
+        if join.kind == JoinKind::Full {
             self.right_matched = vec![false; all.len()];
         }
-        self.right = Some(all);
+        let table = JoinTable::new(all, join.right_keys, &x.cx())?;
+        x.state.charge(table.computed_bytes)?;
+        self.charged += table.computed_bytes;
+        self.right = Some(Arc::new(table));
         Ok(())
     }
 
     /// Tells a long scan on the left side which values its keys have on the right side.
     fn restrict_left(&mut self, left: &Node, keys: &[Expr], x: &mut Exec<'_>) -> Result<(), Error> {
-        let Some(index) = self.index.as_ref().filter(|index| index.next.len() <= FILTERED_KEYS_MAX) else {
-            return Ok(());
-        };
-        for (key, values) in keys.iter().zip(&index.keys) {
+        let Some(table) = &self.right else { return Ok(()) };
+        for (n, key) in keys.iter().enumerate() {
             if let Kind::Slot(slot) = key.kind
                 && let Some((run, scan)) = self.left.source_of(left, slot)
-                && let Some(set) = Bloom::of(values)
+                && let Some(set) = table.filter(n)
             {
-                x.state.charge(set.bytes())?;
-                run.restrict(scan, slot, set);
+                x.state.charge(if self.is_part { 0 } else { set.bytes() })?;
+                run.restrict(scan, slot, set.clone());
             }
+        }
+        Ok(())
+    }
+
+    /// Reads the right side, unless the left one turns out to be empty.
+    async fn read_right(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+        let Join { node, kind, left, right, left_keys, right_keys, .. } = join;
+        let mut op = Op::new(right);
+        let demand = std::mem::replace(&mut x.state.demand, demand::ALL);
+        let may_narrow = kind != JoinKind::Full && right.is_virtual() && demand == demand::ALL;
+        // A left side that is read first begins its own gather, below the join.
+        let is_small = left.rows <= BATCH_ROWS as f64 && !x.eval.settings.parallel.is_forced;
+        if may_narrow && self.read_ahead(left, left_keys, x).await? {
+            right_keys
+                .iter()
+                .zip(&self.left_keys)
+                .for_each(|(key, values)| op.narrow(right, key, values.clone()));
+        } else if !may_narrow && kind != JoinKind::Full && is_small && !node.has_effects {
+            // A small side is often empty, and then the other need not be read.
+            let Some(first) = self.left.next(left, x).await? else {
+                (self.tail, x.state.demand) = (Some(0), demand);
+                return Ok(());
+            };
+            self.left_keys =
+                left_keys.iter().map(|k| eval_batch(k, &first, &x.cx())).collect::<Result<_, _>>()?;
+            self.batch = Some(first);
+        }
+        self.build(op, join, x).await?;
+        x.state.demand = demand;
+        Ok(())
+    }
+
+    async fn open(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
+        if self.right.is_none() && (self.is_part || Windows::pay_off(join, x)) {
+            self.windows = Windows::of(join);
+        }
+        if self.windows.is_some() {
+            return Ok(());
+        } else if self.right.is_none() {
+            self.read_right(join, x).await?;
+        }
+        if !join.kind.keeps_unmatched() && self.parts.is_none() && join.node.rows * 2.0 < join.left.rows {
+            self.restrict_left(join.left, join.left_keys, x)?;
+        }
+        if !join.kind.keeps_unmatched() && self.right.as_ref().is_some_and(|table| table.rows.is_empty()) {
+            self.tail = Some(0);
         }
         Ok(())
     }
 
     pub async fn next(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
         let join = Join::of(node)?;
-        let Join { kind, left, right, left_keys, right_keys, .. } = join;
-        if self.right.is_none() {
-            let mut op = Op::new(right);
-            let demand = std::mem::replace(&mut x.state.demand, demand::ALL);
-            let may_narrow = kind != JoinKind::Full && right.is_virtual() && demand == demand::ALL;
-            if may_narrow && self.read_ahead(left, left_keys, x).await? {
-                right_keys
-                    .iter()
-                    .zip(&self.left_keys)
-                    .for_each(|(key, values)| op.narrow(right, key, values.clone()));
-            } else if !may_narrow
-                && kind != JoinKind::Full
-                && left.rows <= BATCH_ROWS as f64
-                && !node.has_effects
-            {
-                // A small side is often empty, and then the other need not be read.
-                let Some(first) = self.left.next(left, x).await? else {
-                    (self.right, self.tail, x.state.demand) = (Some(Batch::default()), Some(0), demand);
-                    return Ok(None);
-                };
-                self.left_keys =
-                    left_keys.iter().map(|k| eval_batch(k, &first, &x.cx())).collect::<Result<_, _>>()?;
-                self.batch = Some(first);
-            }
-            self.build(op, join, x).await?;
-            x.state.demand = demand;
-            if !kind.keeps_unmatched() && self.parts.is_none() && node.rows * 2.0 < left.rows {
-                self.restrict_left(left, left_keys, x)?;
-            }
-            if !kind.keeps_unmatched() && self.right.as_ref().is_some_and(Batch::is_empty) {
-                self.tail = Some(0);
-            }
+        let Join { left, right, .. } = join;
+        if !std::mem::replace(&mut self.is_open, true) {
+            self.open(join, x).await?;
         }
         let keeps_order = matches!(&node.op, NodeOp::HashJoin { keeps_order: true, .. });
         if self.parts.is_none() || !keeps_order {
@@ -313,8 +298,17 @@ impl JoinRun {
         }
     }
 
-    async fn next_left(&mut self, left: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
-        let Some(parts) = &mut self.parts else { return self.left.next(left, x).await };
+    async fn next_left(&mut self, join: Join<'_>, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+        let left = join.left;
+        if let Some(windows) = &mut self.windows {
+            self.right = None;
+            let Some((batch, table)) = Box::pin(windows.next(&mut self.left, join, x)).await? else {
+                return Ok(None);
+            };
+            self.right = Some(Arc::new(table));
+            return Ok(Some(batch));
+        }
+        let Some(parts) = &mut self.parts else { return self.left.next_for(Some(join.node), left, x).await };
         let Some((batch, numbers)) = parts.next_left(left.cols.len(), x).await? else { return Ok(None) };
         self.numbers = numbers;
         Ok(Some(batch))
@@ -326,10 +320,11 @@ impl JoinRun {
         self.out_numbers.clear();
         while out.len() < BATCH_ROWS.min(x.state.demand) {
             if let Some(from) = self.tail {
-                let all = self.right.as_ref().expect("the right side is built");
-                if kind != JoinKind::Full {
+                let Some(all) =
+                    self.right.as_ref().filter(|_| kind == JoinKind::Full).map(|table| &table.rows)
+                else {
                     break;
-                }
+                };
                 let Some(r) = (from..all.len()).find(|r| !self.right_matched[*r]) else { break };
                 out.push_row(std::iter::repeat_n(Datum::Null, left.cols.len()).chain(all.row(r)));
                 self.tail = Some(r + 1);
@@ -339,7 +334,7 @@ impl JoinRun {
                 if self.ends_early && !out.is_empty() {
                     break;
                 }
-                match self.next_left(left, x).await? {
+                match self.next_left(join, x).await? {
                     None => {
                         self.tail = Some(0);
                         continue;
@@ -364,7 +359,7 @@ impl JoinRun {
             }
             let (batch, all) =
                 self.batch.as_ref().zip(self.right.as_ref()).expect("both sides have rows at hand");
-            out.push_pairs(batch, all, &pairs);
+            out.push_pairs(batch, &all.rows, &pairs);
             self.out_numbers
                 .extend(pairs.iter().filter_map(|(row, _)| self.numbers.get(*row as usize).cloned()));
             if self.row >= batch.len() {
@@ -383,7 +378,7 @@ impl JoinRun {
         x: &Exec<'_>,
     ) -> Result<Vec<(u32, u32)>, Error> {
         let cx = x.cx();
-        let all = self.right.as_ref().expect("the right side is built");
+        let JoinTable { rows: all, index, .. } = &**self.right.as_ref().expect("the right side is built");
         let batch = self.batch.as_ref().expect("there is a batch");
         let (mut pairs, mut tried) = (Vec::with_capacity(room.min(batch.len())), 0usize);
         while self.row < batch.len() {
@@ -393,7 +388,7 @@ impl JoinRun {
                 Some(at) => at,
                 None => {
                     self.matched = false;
-                    match &self.index {
+                    match index {
                         None if all.is_empty() => NONE,
                         None => 0,
                         Some(index) => hash_of(keys.iter().map(|c| &c[row]))
@@ -410,7 +405,7 @@ impl JoinRun {
                     return Ok(pairs);
                 }
                 let r = at as usize;
-                let candidate = match &self.index {
+                let candidate = match index {
                     None => true,
                     Some(index) => index.keys.iter().zip(keys).all(|(k, l)| k[r] == l[row]),
                 };
@@ -437,7 +432,7 @@ impl JoinRun {
                         break;
                     }
                 }
-                at = match &self.index {
+                at = match index {
                     Some(index) => index.next[r],
                     None if r + 1 < all.len() => at + 1,
                     None => NONE,

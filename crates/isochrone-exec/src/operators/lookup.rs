@@ -55,7 +55,7 @@ impl LookupRun {
                 bytes = 0;
             }
             if self.row == self.batch.len() {
-                let Some(batch) = self.left.next(left, x).await? else { return Ok(None) };
+                let Some(batch) = self.left.next_for(Some(node), left, x).await? else { return Ok(None) };
                 (self.batch, self.row) = (batch, 0);
             }
             if self.scans.len() == 0 {

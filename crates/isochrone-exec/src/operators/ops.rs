@@ -1,5 +1,7 @@
 //! The operators. Each keeps its state here; what it is to do it reads from its node at every call.
 
+mod pipeline;
+
 use isochrone_kv::BoxFuture;
 use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
 use isochrone_plan::expr::{Expr, Kind};
@@ -18,11 +20,12 @@ use crate::operators::join::JoinRun;
 use crate::operators::lookup::LookupRun;
 use crate::operators::pushdown::Pushdown;
 use crate::operators::repeat::{LateralRun, RecursiveRun};
-use crate::operators::scan::ScanRun;
+use crate::operators::scan::{Role, ScanRun};
 use crate::operators::sorter::SortRun;
 use crate::operators::spool::{self, HashLookupRun};
 use crate::operators::window::WindowRun;
 use crate::operators::{memo, prefetch};
+use crate::parallel::gather::Gather;
 use crate::writes::row_locks;
 use crate::{BATCH_WORK, Exec};
 
@@ -34,6 +37,10 @@ pub(crate) struct Op {
     surplus: Surplus,
     /// If only its first rows may be wanted: the sizes of its batches, and the rows that it has given.
     ramp: Option<(Ramp, usize)>,
+    /// It gives the further rows, once the scan below has handed over its ranges.
+    gather: Option<Box<Gather>>,
+    /// It reads one part of such ranges, which counts as no opening of its node.
+    is_part: bool,
 }
 
 enum Run {
@@ -68,7 +75,7 @@ impl Op {
     pub fn new(node: &Node) -> Op {
         let run = match &node.op {
             NodeOp::One => Run::One(false),
-            NodeOp::Scan(_) => Run::Scan(Box::default()),
+            NodeOp::Scan(_) => Run::Scan(ScanRun::in_role(Role::Operator)),
             NodeOp::Virtual { .. } => Run::Virtual(Default::default()),
             NodeOp::Append(_) => Run::Append(Box::default()),
             NodeOp::Values { .. } => Run::Values(0),
@@ -96,7 +103,15 @@ impl Op {
             }
             NodeOp::Cte { .. } => Run::Cte(0),
         };
-        Op { run, is_open: false, loops: false, surplus: Surplus::default(), ramp: None }
+        Op {
+            run,
+            is_open: false,
+            loops: false,
+            surplus: Surplus::default(),
+            ramp: None,
+            gather: None,
+            is_part: false,
+        }
     }
 
     /// Before the first batch: rows whose `key` is none of `values` may be left out.
@@ -192,6 +207,7 @@ impl Op {
     /// Of a scan that has turned out to be long.
     pub(crate) fn pushdown(&mut self) -> Option<&mut Pushdown> {
         match &mut self.run {
+            _ if self.gather.is_some() => None,
             Run::Scan(run) => run.pushdown.as_deref_mut(),
             Run::Append(run) => run.source()?.pushdown(),
             _ => None,
@@ -199,14 +215,26 @@ impl Op {
     }
 
     /// The next batch, never an empty one; `None` at the end, and ever after.
+    #[inline]
     pub fn next<'a, 'b: 'a>(
         &'a mut self,
         node: &'a Node,
         x: &'a mut Exec<'b>,
     ) -> BoxFuture<'a, Result<Option<Batch>, Error>> {
+        self.next_for(None, node, x)
+    }
+
+    /// The same for a consumer that workers might run too. It must then expect partial results, or else end
+    /// when its input does, and let [`Op::hand_over`] reach that.
+    pub fn next_for<'a, 'b: 'a>(
+        &'a mut self,
+        consumer: Option<&'a Node>,
+        node: &'a Node,
+        x: &'a mut Exec<'b>,
+    ) -> BoxFuture<'a, Result<Option<Batch>, Error>> {
         Box::pin(async move {
             if x.begin_reading() {
-                let batch = self.next(node, x).await;
+                let batch = self.next_for(consumer, node, x).await;
                 x.end_reading();
                 return batch;
             }
@@ -222,11 +250,16 @@ impl Op {
             let began =
                 x.state.stats.is_some().then(|| ((x.eval.clock)(), std::mem::take(&mut x.state.spilled)));
             x.state.demand = demand::of_input(node, demand, x.plan);
-            let result = self.step(node, x).await;
+            let mut result = if self.gather.is_none() { self.step(node, x).await } else { Ok(None) };
+            if x.state.has_handed_over && matches!(result, Ok(None)) {
+                result = self.gather(consumer, node, x).await;
+            }
             x.state.demand = demand;
             let batch = result?;
             if let Some(began) = began {
-                self.count(node, began, batch.as_ref().map_or(0, Batch::len), x);
+                // The operators of the parts count their own rows.
+                let rows = batch.as_ref().filter(|_| self.gather.is_none()).map_or(0, Batch::len);
+                self.count(node, began, rows, x);
             }
             x.state.work += batch.as_ref().map_or(0, |batch| BATCH_WORK.min(batch.len() as u32 / 4));
             Ok(batch.and_then(|batch| self.surplus.cut(batch, rows_max)).map(|batch| self.give(batch)))
@@ -235,13 +268,13 @@ impl Op {
 
     /// Adds a step to the figures of EXPLAIN ANALYZE. `outer` is what its consumer had spilled before it.
     fn count(&mut self, node: &Node, (started, outer): (i64, u64), rows: usize, x: &mut Exec<'_>) {
-        let elapsed = (x.eval.clock)() - started;
+        let elapsed = if self.is_part { 0 } else { (x.eval.clock)() - started };
         let spilled = std::mem::replace(&mut x.state.spilled, outer);
         let Some(stats) = x.state.stats.as_mut().and_then(|stats| stats.get_mut(node.id)) else { return };
         stats.spilled += spilled;
         stats.micros += elapsed.max(0) as u64;
         stats.rows += rows as u64;
-        if !std::mem::replace(&mut self.loops, true) {
+        if !std::mem::replace(&mut self.loops, true) && !self.is_part {
             stats.loops += 1;
             stats.startup_micros += elapsed.max(0) as u64;
         }
@@ -323,7 +356,7 @@ impl Op {
             }
             (Run::Window(run), NodeOp::Window { input, window }) => run.next(input, window, x).await,
             (Run::Input(input), NodeOp::Filter { input: source, predicate, reserve }) => {
-                while let Some(mut b) = input.next(source, x).await? {
+                while let Some(mut b) = input.next_for(Some(node), source, x).await? {
                     x.reserve(reserve, b.len()).await?;
                     let keep = eval_filter(predicate, &b, &x.cx())?;
                     b.retain(&keep);
@@ -336,7 +369,7 @@ impl Op {
             (Run::Compute(input, rest), NodeOp::Project { input: source, exprs, reserve }) => {
                 let next = match rest.take() {
                     Some(b) => Some(b),
-                    None => input.next(source, x).await?,
+                    None => input.next_for(Some(node), source, x).await?,
                 };
                 let Some(mut b) = next else { return Ok(None) };
                 let wanted = b.len().min(x.state.demand);
@@ -429,7 +462,7 @@ impl Op {
                 Ok(Some(out))
             }
             (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
-            (Run::Append(run), NodeOp::Append(append)) => run.next(append, wanted, x).await,
+            (Run::Append(run), NodeOp::Append(append)) => run.next(node, append, wanted, x).await,
             (Run::Lookup(run), _) => run.next(node, wanted, x).await,
             (Run::Aggregate(run), _) => run.next(node, x).await,
             (Run::Distinct(run), _) => run.next(node, x).await,

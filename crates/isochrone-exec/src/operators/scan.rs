@@ -2,11 +2,13 @@
 //!
 //! Keys and ranges that will be read together are announced to the transaction first, which asks each shard once.
 
+mod long;
+
 use std::collections::VecDeque;
 
 use isochrone_base::memory::Account;
 use isochrone_base::range::prefix_end;
-use isochrone_base::row::{ColumnSet, is_partial};
+use isochrone_base::row::ColumnSet;
 use isochrone_base::{Bytes, Key, KeyRange, Value};
 use isochrone_kv::{BatchRead, Columns, Lock, Page, Read, ScanOptions, Validate};
 use isochrone_plan::NodeStats;
@@ -21,13 +23,14 @@ use isochrone_types::pushdown::Bloom;
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error, SqlState};
 
+pub(crate) use self::long::{Role, is_divisible};
 use crate::operators::demand::{self, Ramp};
 use crate::operators::far_keys::FarKeys;
-use crate::operators::pushdown::{Next, Pushdown};
+use crate::operators::pushdown::Pushdown;
 use crate::operators::spans::Spans;
 use crate::searches::nearest::Nearest;
 use crate::searches::postings::{self, Source};
-use crate::{BATCH_WORK, Exec, Host};
+use crate::{BATCH_WORK, Exec};
 
 /// Rows of the first page of a scan that is read to its end. Further pages grow up to a batch.
 const FIRST_PAGE_ROWS: usize = 128;
@@ -77,6 +80,13 @@ pub(crate) struct ScanRun {
     /// Of the joins that it feeds, by slot; and readers that take those slots in the first of two steps.
     keys: Vec<(usize, Bloom)>,
     key_stages: Option<Box<[TableReader; 2]>>,
+    role: Role,
+    /// It has ended before its ranges, and leaves them to others.
+    is_stopped: bool,
+    /// The average bytes of a key and its value, in the last page that had a rest.
+    row_bytes: usize,
+    /// That page had rows without some columns, which a change does not need but a program would read.
+    omits: bool,
     /// Once a range has turned out to be long.
     pub(crate) pushdown: Option<Box<Pushdown>>,
 }
@@ -149,6 +159,15 @@ async fn announce_rows(scan: &Scan, runs: &[ScanRun], x: &mut Exec<'_>) {
 
 fn primary_key(scan: &Scan, entry: &[u8]) -> Key {
     isochrone_base::entry::row_key(&scan.reader.primary_prefix, entry)
+}
+
+/// Asks for new statistics, if a scan has read far more rows than its table was believed to have.
+pub(crate) fn note_size(scan: &Scan, read: u64, x: &Exec<'_>) {
+    if read as f64 > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
+        && let Some(names) = x.catalog.names()
+    {
+        names.db.statistics().outgrown(&scan.table, read as f64);
+    }
 }
 
 /// Opens a scan for each of some rows of a batch. They share their first requests to the shards.
@@ -273,6 +292,9 @@ impl ScanRun {
 
     /// Of its next page.
     fn page_rows(&self, x: &Exec<'_>) -> usize {
+        if let Role::Part { rows_max, .. } = self.role {
+            return rows_max.clamp(1, BATCH_ROWS);
+        }
         let rows = self.ramp.map_or((4 * self.paged).max(FIRST_PAGE_ROWS), |ramp| ramp.after(self.paged));
         match x.eval.settings.pushdown_after_rows as usize {
             first @ 1.. if self.paged == 0 => rows.min(first).min(BATCH_ROWS),
@@ -283,8 +305,11 @@ impl ScanRun {
     /// Computes keys and ranges. `row` is what its spans see.
     async fn open(&mut self, scan: &Scan, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<(), Error> {
         self.opened = true;
-        x.count_read(scan, scan.sources.is_empty().into(), 0);
         self.row.resize(scan.columns.len(), Datum::Null);
+        if let Role::Part { .. } = self.role {
+            return self.open_part(scan, x);
+        }
+        x.count_read(scan, scan.sources.is_empty().into(), 0);
         if scan.table.is_by_row() && scan.asks_all_regions() && scan.near_region().is_none() {
             x.txn.validate_apart(); // UK4
         }
@@ -378,31 +403,36 @@ impl ScanRun {
             if out.len() > before {
                 return Ok(Some(bytes));
             }
-            if let Some(pushdown) = &mut self.pushdown {
-                let read_before = pushdown.read;
-                let next = Box::pin(pushdown.next(scan, &self.keys, x)).await;
-                x.count_read(scan, 0, pushdown.read - read_before);
-                match next? {
-                    // Partial groups have other columns.
-                    Next::Batch(batch) if before == 0 => *out = batch,
-                    Next::Batch(batch) => out.append(batch),
-                    Next::Scan(rest) => self.resume_with(rest),
+            if let Some(pushdown) = &mut self.pushdown
+                && let Some(batch) = pushdown.next(scan, x)?
+            {
+                // Partial groups have other columns.
+                if before == 0 {
+                    *out = batch
+                } else {
+                    out.append(batch)
                 }
-                if out.len() > before {
-                    return Ok(Some(BATCH_BYTES));
-                }
+                return Ok(Some(BATCH_BYTES));
+            }
+            if self.stops(scan, x) {
+                return Ok(None);
+            }
+            if self.is_for_shards() && Box::pin(self.read_at_shard(scan, x)).await? {
+                continue;
             }
             if !self.fill(scan, row, x).await? {
                 return Ok(None);
+            }
+            if self.is_within_range {
+                self.note_long_range(scan, x);
             }
             match is_direct {
                 _ if self.is_exact && scan.is_only_counted => {
                     let entries = std::mem::take(&mut self.rows);
                     entries.for_each(|_| out.push_row(scan.columns.iter().map(|_| Datum::Null)));
                 }
-                true => self.offer_to_shards(scan, x),
                 false if self.rows.len() > 1 => announce_rows(scan, std::slice::from_ref(self), x).await,
-                false => {}
+                _ => {}
             }
         }
     }
@@ -410,27 +440,6 @@ impl ScanRun {
     fn resume_with(&mut self, rest: Option<KeyRange>) {
         self.is_within_range |= rest.is_some();
         rest.into_iter().for_each(|rest| self.ranges.push_front(rest));
-    }
-
-    /// Has the shards go on with a range that is long. A scan that may end early is slower to read ahead.
-    fn offer_to_shards(&mut self, scan: &Scan, x: &Exec<'_>) {
-        let ends_early = self.ramp.is_some();
-        let after = x.eval.settings.pushdown_after_rows as usize * if ends_early { 16 } else { 1 };
-        let is_for_shards = (1..=self.paged).contains(&after)
-            && !scan.reverse
-            && !scan.peek
-            && !matches!(x.txn, Host::Detached(..));
-        // A program would read the columns that a change omits.
-        let omits =
-            || scan.used.is_some() && self.rows.as_slice().iter().any(|(key, row)| is_partial(key, row));
-        if is_for_shards
-            && !omits()
-            && std::mem::take(&mut self.is_within_range)
-            && let Some(long) = self.ranges.pop_front()
-        {
-            let rest = self.pushdown.get_or_insert_with(|| Pushdown::new(ends_early)).take(long);
-            self.resume_with(rest);
-        }
     }
 
     /// Reads its next rows or entries, perhaps none. False: it is at its end.
@@ -470,12 +479,7 @@ impl ScanRun {
             self.entries += rows.len() as u64;
             rows.retain(|(key, primary)| postings::admits(spans.window.as_ref(), key, primary));
         }
-        let read = self.paged as f64 + self.pushdown.as_ref().map_or(0.0, |pushdown| pushdown.read as f64);
-        if read > scan.table_rows * OUTGROWN_FACTOR + OUTGROWN_ROWS
-            && let Some(names) = x.catalog.names()
-        {
-            names.db.statistics().outgrown(&scan.table, read);
-        }
+        note_size(scan, self.rows_read(), x);
         let skipped = self.offset.min(rows.len() as u64);
         self.offset -= skipped;
         rows.drain(..skipped as usize);

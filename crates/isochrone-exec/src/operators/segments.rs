@@ -42,9 +42,10 @@ impl Segments {
         self.pending.is_some()
     }
 
-    /// The next rows of the present segment.
+    /// The next rows of the present segment. See [`Op::next_for`] for the consumer.
     pub async fn next(
         &mut self,
+        consumer: Option<&Node>,
         input: &Node,
         keys: &[Expr],
         x: &mut Exec<'_>,
@@ -52,7 +53,7 @@ impl Segments {
         let batch = match (&self.segment, &self.pending) {
             (Segment::NotBegun, Some(_)) => self.pending.take(),
             (_, Some(_)) => return Ok(None),
-            (_, None) => self.input.next(input, x).await?,
+            (_, None) => self.input.next_for(consumer, input, x).await?,
         };
         let mut batch = match batch {
             Some(batch) if !keys.is_empty() => batch,

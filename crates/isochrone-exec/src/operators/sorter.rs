@@ -233,7 +233,7 @@ async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<
     let mut sorter = Sorter::new(width, by, if *is_page { usize::MAX } else { wanted });
     let may_push = wanted <= BATCH_ROWS && presorted.is_empty();
     while wanted > 0
-        && let Some(mut batch) = segments.next(input, presorted, x).await?
+        && let Some(mut batch) = segments.next(Some(node), input, presorted, x).await?
     {
         if let Some(scan) = segments.input.pushdown()
             && may_push

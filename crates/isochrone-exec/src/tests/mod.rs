@@ -148,7 +148,7 @@ impl Db {
     }
 
     /// CREATE TABLE and CREATE INDEX, as far as tests need them. Other statements run.
-    async fn script(sql: &str) -> Db {
+    pub(crate) async fn script(sql: &str) -> Db {
         let mut db = Db::new();
         for sql in isochrone_syntax::script::statements(sql).map(|range| &sql[range]) {
             match &*parse_statement(sql).unwrap() {
@@ -316,7 +316,7 @@ impl Db {
     }
 
     /// Says how many rows a table has, for the planner.
-    fn estimate(&mut self, table: &str, rows: u64) {
+    pub(crate) fn estimate(&mut self, table: &str, rows: u64) {
         let mut t = (*self.catalog.tables[table]).clone();
         t.row_estimate = rows;
         self.catalog.tables.insert(table.into(), Arc::new(t));
@@ -426,6 +426,30 @@ impl Db {
             Ok(p) => explained(&p, None, Shown::default(), &self.settings).lines().join("\n"),
             Err(e) => e.to_string(),
         }
+    }
+
+    /// Calls a function with the top node of a query, and an execution that has not begun.
+    pub(crate) fn with_exec<T>(
+        &self,
+        sql: &str,
+        f: impl FnOnce(&isochrone_plan::node::Node, &crate::Exec<'_>) -> T,
+    ) -> T {
+        let (plan, mut txn, activity) =
+            (self.plan(sql).unwrap(), self.begin(Isolation::Serializable), activity());
+        let (mut state, mut deferred) =
+            (crate::State::new(&plan, Vec::new(), activity.account()), Default::default());
+        EvalContext::with_settings(&self.settings, |eval| {
+            let mut context = ExecContext {
+                txn: crate::Host::Txn(txn.as_mut(), &mut deferred, None),
+                store: &self.store,
+                catalog: &self.catalog,
+                eval,
+                sequences: &self.sequences,
+                cancel: activity.cancel().flag(),
+                activity: &activity,
+            };
+            f(plan.kind.root(), &crate::Exec::new(&mut context, &plan, &mut state))
+        })
     }
 
     /// Runs a plan a few rows at a time and counts.

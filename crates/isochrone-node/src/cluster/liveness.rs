@@ -481,8 +481,14 @@ impl Liveness {
     }
 
     /// See `KvStore::ask_gateway`.
-    pub async fn ask(&self, node: NodeId, message: Bytes, wait_max: Duration) -> Result<Bytes, Error> {
-        let answer = self.network.call(node, Lane::Main, Kind::Gateway.wrap(&message), wait_max).await;
+    pub async fn ask(
+        &self,
+        node: NodeId,
+        lane: Lane,
+        message: Bytes,
+        wait_max: Duration,
+    ) -> Result<Bytes, Error> {
+        let answer = self.network.call(node, lane, Kind::Gateway.wrap(&message), wait_max).await;
         answer.map_err(|e| Error::Unavailable(format!("node {node}: {e}")))
     }
 

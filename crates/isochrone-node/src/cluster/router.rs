@@ -502,22 +502,13 @@ impl ShardClient for Router {
         program: Bytes,
     ) -> BoxFuture<'a, Result<Computed, Error>> {
         Box::pin(async move {
-            let mut computed = match super::pushdown::compute(&self.local, who, range, program.clone()) {
+            match super::pushdown::compute(&self.local, who, range, program.clone()) {
                 Err(Error::NotLeader { .. } | Error::NotServed(_)) if !self.leads(&range.start) => {
                     let request = Request::Compute(who, range.clone(), program);
                     self.ask(&range.start, request, ANSWER_WAIT_MAX, expect!(Response::Computed)).await
                 }
                 here => here,
-            }?;
-            // The shards that follow are parts of their own.
-            while let Some(last) = computed.cuts.last().filter(|_| computed.cuts.len() < Computed::CUTS_MAX)
-                && let end = self.route_key(last).end
-                && end > *last
-                && range.contains(&end)
-            {
-                computed.cuts.push(end);
             }
-            Ok(computed)
         })
     }
 

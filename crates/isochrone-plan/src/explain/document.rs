@@ -73,7 +73,7 @@ impl Figures {
 
     /// As in PostgreSQL, times and rows are those of an average opening.
     fn measures(&self) -> Option<[(&'static str, Value); 4]> {
-        let actual = self.actual?;
+        let actual = self.actual.as_ref()?;
         let mean = |sum: u64| sum as f64 / actual.loops.max(1) as f64;
         Some([
             ("Actual Startup Time", Value::Number(mean(actual.startup_micros) / 1e3, 3)),
@@ -128,8 +128,8 @@ impl Step {
     pub fn filter(&mut self, condition: Value, examined: u64) {
         let before = self.details.len();
         self.detail("Filter", condition);
-        if let Some(actual) = self.figures.actual.filter(|a| self.details.len() > before && examined > a.rows)
-        {
+        let actual = self.figures.actual.as_ref();
+        if let Some(actual) = actual.filter(|a| self.details.len() > before && examined > a.rows) {
             let removed = (examined - actual.rows) as f64 / actual.loops.max(1) as f64;
             self.detail("Rows Removed by Filter", Value::Number(removed, 0));
         }

@@ -14,7 +14,7 @@ use crate::physical::build::Planner;
 const WIDTH_UNKNOWN: usize = 32;
 
 /// What a plan keeps of its columns for EXPLAIN.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Labels {
     /// By id: the table that it is read from, its name and its average bytes.
     cols: Vec<(Option<Arc<str>>, Arc<str>, usize)>,

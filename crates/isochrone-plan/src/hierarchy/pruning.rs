@@ -332,6 +332,12 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// It selects no member, for an append that is told which one to read.
+    pub fn none() -> Selection {
+        let (tables, operands, keys) = Default::default();
+        Selection { root: 0, tables, operands, keys, top: Branch::Stored(0..0) }
+    }
+
     /// The positions of the members that these values do not rule out, ascending.
     pub fn select(&self, known: &Known, settings: &Settings) -> Vec<usize> {
         let mut kept = Vec::new();

@@ -39,6 +39,13 @@ pub struct Append {
     pub merge: Vec<SortNodeKey>,
 }
 
+impl Append {
+    /// For a fragment, in which each part of the work names its member.
+    pub fn of_fragment(members: Vec<Node>) -> Append {
+        Append { members, selection: Arc::new(Selection::none()), reverse: false, merge: Vec::new() }
+    }
+}
+
 impl Planner<'_, '_> {
     /// The predicates are plain, and refer to no other table.
     pub(crate) fn plan_hierarchy(

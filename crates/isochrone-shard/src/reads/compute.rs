@@ -6,7 +6,7 @@
 //!
 //! It never waits. Whatever a scan would wait for is `Conflict`, and the caller makes that scan.
 
-use isochrone_base::{Bytes, KeyRange, Timestamp, bank};
+use isochrone_base::{Bytes, Key, KeyRange, Timestamp, bank};
 use isochrone_storage::mvcc::{self, CopiedRows, Space};
 
 use crate::api::{Computed, Error, Page, ReadAs};
@@ -14,9 +14,6 @@ use crate::reads::read::{Step, storage};
 use crate::reads::view::View;
 use crate::service::LocalShards;
 use crate::shard::Shard;
-
-/// Noticed pieces that make a part of some thousand rows.
-const BODIES_A_PART: usize = 8;
 
 impl LocalShards {
     /// [`crate::api::ShardClient::compute`] on the caller's thread, for some milliseconds.
@@ -34,7 +31,6 @@ impl LocalShards {
             return Err(declined());
         }
         let (shard, mut rows) = (self.shard_of(&range.start)?, CopiedRows::default());
-        let mut bodies = Vec::new();
         let mut read = |view: &View, who: ReadAs, part: &KeyRange| {
             let ts = if bank::has("computed-at-another-snapshot") { Timestamp::MAX } else { who.ts };
             rows = CopiedRows::read(&*view.rows, part, ts, who.columns).map_err(storage)?;
@@ -42,7 +38,6 @@ impl LocalShards {
             if rows.next.as_ref() == Some(&part.start) {
                 return Err(declined());
             }
-            bodies = view.noticed.starts_of_bodies().step_by(BODIES_A_PART).map(<[u8]>::to_vec).collect();
             let rest = rows.next.take().map(|start| KeyRange { start, end: part.end.clone() });
             let newest = rows.newest_seen.max(shard.newest_unseen(view)).min(who.ts);
             Ok(Page { rows: Vec::new(), rest, newest })
@@ -64,20 +59,17 @@ impl LocalShards {
             Err(e) => return Err(e),
         };
         let output = program(&rows).ok_or_else(declined)?;
-        let mut cuts = Vec::new();
-        if let Some(rest) = page.rest {
-            let here = shard.ranges().range_of(&rest.start).map(|range| range.intersect(&rest));
-            cuts.push(rest.start);
-            if let Some(here) = here.filter(|here| !here.is_empty()) {
-                let physical = shard.engine.cuts(&Space::Data.range(&here), Computed::CUTS_MAX - 1);
-                cuts.extend(physical.iter().map(|key| mvcc::user_key(key).to_vec()));
-                // The engine knows nothing of rows that are still in bodies.
-                cuts.extend(bodies.into_iter().filter(|key| here.contains(key)));
-                cuts.sort_unstable();
-                cuts.dedup();
-                cuts.truncate(Computed::CUTS_MAX);
-            }
-        }
+        let cuts = Vec::from_iter(page.rest.map(|rest| rest.start));
         Ok(Computed { output, rows: rows.iter().len() as u32, cuts, newest: page.newest })
+    }
+
+    /// See [`isochrone_kv::KvStore::cuts`].
+    pub fn cuts(&self, range: &KeyRange, count: usize) -> Vec<Key> {
+        let Ok(shard) = self.shard_of(&range.start) else { return Vec::new() };
+        let physical = shard.engine.cuts(&Space::Data.range(range), count);
+        let mut cuts = Vec::from_iter(physical.iter().map(|key| mvcc::user_key(key).to_vec()));
+        cuts.retain(|key| *key > range.start && range.contains(key));
+        cuts.dedup();
+        cuts
     }
 }

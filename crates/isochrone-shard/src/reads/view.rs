@@ -47,11 +47,6 @@ impl NoticedPieces {
             }
         })
     }
-
-    /// The first keys of the large ones.
-    pub(crate) fn starts_of_bodies(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.values().filter(|piece| piece.has_keys_in_body()).map(|piece| piece.first_key())
-    }
 }
 
 /// See the module.
@@ -59,7 +54,6 @@ pub(crate) struct View {
     pub(crate) rows: Arc<dyn Snapshot>,
     /// The engine's part, which counts what scans have skipped.
     pub(crate) stored: Arc<Skipping>,
-    pub(crate) noticed: NoticedPieces,
 }
 
 impl Shard {
@@ -67,13 +61,13 @@ impl Shard {
     pub(crate) fn view_with(&self, noticed: NoticedPieces, ts: Timestamp) -> View {
         let stored = Arc::new(self.view(ts));
         if noticed.0.is_empty() {
-            return View { rows: stored.clone(), stored, noticed };
+            return View { rows: stored.clone(), stored };
         }
         // The flag is set before the engine is written, and read after the snapshot was taken.
         let may_lack_a_body = noticed.0.values().any(|piece| piece.has_keys_in_body() && piece.is_resolved());
         let below = if may_lack_a_body { stored.unskipped() } else { stored.clone() };
         let pieces = noticed.0.values().map(|piece| piece.clone() as _).collect();
-        View { rows: Arc::new(Overlay::new(below, pieces)), stored, noticed }
+        View { rows: Arc::new(Overlay::new(below, pieces)), stored }
     }
 }
 

@@ -88,6 +88,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("rename-without-directory-sync", Scenario::SmallLimits),
     ("grant-ignores-the-lag", Scenario::Snapshots),
     ("computed-at-another-snapshot", Scenario::Sums),
+    ("reader-takes-its-own-snapshot", Scenario::Sums),
     ("probe-does-not-block", Scenario::Swarm),
     ("record-not-checked-again", Scenario::Swarm),
     ("recovery-commits-at-first-p", Scenario::Swarm),

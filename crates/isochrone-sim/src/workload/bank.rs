@@ -14,7 +14,7 @@ use crate::world::{Found, World};
 
 const START_BALANCE: i64 = 1_000;
 const AUDIT_EVERY: Duration = Duration::from_millis(200);
-/// So many accounts are summed at the shards, several parts at once (PD2, PD3).
+/// So many accounts are summed by programs and by parallel workers in turn (PD2 to PD4).
 const SUMMED_AT_SHARDS_MIN: u64 = 300;
 
 /// What the clients were told. Transfers are numbered over the whole run.
@@ -145,12 +145,20 @@ async fn move_money(
 /// SIM1, over and over.
 pub(crate) async fn auditor(world: Arc<World>, node: Arc<Gateway>) -> Result<(), Found> {
     let expected = world.books.bank.accounts as i64 * START_BALANCE;
+    let mut is_parallel = false;
     while goes_on(&world) {
         sleep(AUDIT_EVERY).await;
+        is_parallel = !is_parallel;
         let sum = async {
             let mut client = Client::connect(&node.database).await?;
             if world.books.bank.accounts < SUMMED_AT_SHARDS_MIN {
                 return client.run("SELECT id, balance FROM accounts", &[]).await;
+            }
+            if is_parallel {
+                client.run("SET debug_parallel_query = on", &[]).await?;
+                let join =
+                    "SELECT count(*), sum(b.balance)::int8 FROM accounts a JOIN accounts b ON b.id = a.id";
+                return client.run(join, &[]).await;
             }
             client.run("SET pushdown_after_rows = 1", &[]).await?;
             client.run("SELECT count(*), sum(balance)::int8 FROM accounts", &[]).await

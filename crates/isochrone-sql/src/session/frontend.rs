@@ -113,6 +113,7 @@ impl Frontend {
                 index_builds: Arc::new(IndexBuilds(this)),
             }
         });
+        db.fragments.set_server(Arc::new(isochrone_exec::FragmentServer::default()));
         db.jobs().register(&frontend.backups);
         db.jobs().register(&frontend.subscriptions);
         db.jobs().register(&frontend.change_topics);

@@ -94,7 +94,7 @@ impl Txn {
         }
     }
 
-    /// The same for entries that a shard has computed over. False: they have to be scanned.
+    /// The same for entries that were read elsewhere (PD3). False: they have to be scanned.
     pub(super) async fn check_computed(
         &mut self,
         range: &KeyRange,

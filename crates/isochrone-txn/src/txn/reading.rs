@@ -31,6 +31,9 @@ impl Txn {
         } else if tracked {
             self.reads.point(key, at, false);
         }
+        if let Some(footprint) = &mut self.footprint {
+            footprint.add_key(key);
+        }
         // The answer does not say when an absent row was deleted.
         self.snapshot.before_answer(&self.cx, seen.as_ref().map_or(at, |s| s.ts)).await?;
         Ok(seen.map(|s| s.value))
@@ -112,7 +115,11 @@ impl Txn {
                 }
                 self.reads.columns_of_span(covered, page.rows.len(), self.snapshot.ts(), columns);
             }
-            self.batches.read_next_page(&self.cx, self.reader(), &page, options);
+            if let Some(footprint) = &mut self.footprint {
+                footprint.add(&covered(&range, page.rest.as_ref(), options.reverse), page.rows.len());
+            } else {
+                self.batches.read_next_page(&self.cx, self.reader(), &page, options);
+            }
             match page.rest {
                 Some(rest) if page.rows.is_empty() => range = rest,
                 _ => return Ok(page),

@@ -8,8 +8,8 @@ use isochrone_base::keyspace::temporary_table_of;
 use isochrone_base::row::{self, ColumnSet};
 use isochrone_base::{Bytes, Key, KeyRange, Timestamp, TxnId, version};
 use isochrone_kv::{
-    BatchRead, Claim, Columns, Deferral, Error, Found, Isolation, KvTxn, Lock, Offer, Page, Read, Savepoint,
-    ScanOptions, Snapshot, StatementSnapshot, Validate, Write,
+    BatchRead, Claim, Columns, Covered, Deferral, Error, Found, Isolation, KvTxn, Lock, Offer, Page, Read,
+    ReadAs, Savepoint, ScanOptions, Snapshot, StatementSnapshot, Validate, Write,
 };
 use isochrone_shard::api::{BoxFuture, LockIf, LockMode};
 
@@ -286,13 +286,22 @@ impl KvTxn for Txn {
         Box::pin(self.offer(range, program))
     }
 
+    fn lend_snapshot(&self) -> Option<ReadAs> {
+        self.may_delegate().then(|| self.at_snapshot())
+    }
+
+    fn take_covered(&mut self) -> Vec<Covered> {
+        let who = self.at_snapshot();
+        self.footprint.as_mut().map(|footprint| footprint.take(who)).unwrap_or_default()
+    }
+
     fn accept<'a>(
         &'a mut self,
-        offer: &'a Offer,
+        covered: &'a Covered,
         columns: Option<Columns>,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         let columns = self.validated_columns(columns);
-        Box::pin(self.take_offer(offer, columns))
+        Box::pin(self.take_as_read(covered, columns))
     }
 
     fn claim<'a>(&'a mut self, key: &'a [u8]) -> BoxFuture<'a, Result<Claim, Error>> {

@@ -7,7 +7,7 @@ use isochrone_base::{Bytes, Key, KeyRange, Timestamp};
 use isochrone_env::fake::MemDisk;
 use isochrone_kv::Isolation::{self, ReadCommitted, RepeatableRead, Serializable};
 use isochrone_kv::{
-    BatchRead, Claim, Computed, Error, KvTxn, Lock, Offer, ReadAs, ScanOptions, TempSpace, TxnOptions,
+    BatchRead, Claim, Covered, Error, KvTxn, Lock, ReadAs, ScanOptions, TempSpace, TxnOptions,
 };
 use isochrone_shard::api;
 use isochrone_txn::{Config, Staging};
@@ -100,8 +100,7 @@ async fn offer(txn: &mut dyn KvTxn, value: u16) -> Result<bool, Error> {
         observed: Timestamp::MIN,
         columns: isochrone_base::row::ColumnSet::ALL,
     };
-    let computed = Computed { output: Bytes::new(), rows: 1, cuts: Vec::new(), newest: who.ts };
-    txn.accept(&Offer { who, covered: KeyRange::point(&key(1, value)), computed }, None).await
+    txn.accept(&Covered { who, range: KeyRange::point(&key(1, value)), rows: 1, newest: who.ts }, None).await
 }
 
 #[track_caller]

@@ -45,8 +45,7 @@ const DEVELOPER_OPTIONS: &[Setting] = &[
         "off",
         &["off", "on", "regress"],
         "Whether plans are parallel even without a gain.",
-    )
-    .no_effect(),
+    ),
     boolean("ignore_checksum_failure", "off", "Whether data with a wrong checksum is read.")
         .context(Superuser)
         .only(&["off"]),

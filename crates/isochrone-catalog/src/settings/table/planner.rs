@@ -70,16 +70,14 @@ const PLANNER_COST_CONSTANTS: &[Setting] = &[
         0..=715_827_882,
         "The smallest index that is read in parallel.",
     )
-    .unit(Unit::PAGES)
-    .no_effect(),
+    .unit(Unit::PAGES),
     integer(
         "min_parallel_table_scan_size",
-        "8MB",
+        "1MB",
         0..=715_827_882,
         "The smallest table that is read in parallel.",
     )
-    .unit(Unit::PAGES)
-    .no_effect(),
+    .unit(Unit::PAGES),
     real("parallel_setup_cost", "1000", 0.0..=f64::MAX, "The assumed cost of starting workers.").no_effect(),
     real("parallel_tuple_cost", "0.1", 0.0..=f64::MAX, "The assumed cost of a row from a worker.")
         .no_effect(),

@@ -56,8 +56,7 @@ const DEVELOPER_OPTIONS: &[Setting] = &[
         "off",
         &["off", "on", "regress"],
         "Whether plans are parallel even without a gain.",
-    )
-    .no_effect(),
+    ),
 ];
 
 const PRESET_OPTIONS: &[Setting] = &[choice(

@@ -44,9 +44,13 @@ const ASYNCHRONOUS_BEHAVIOR: &[Setting] = &[
         "The most workers of one index build or vacuum.",
     )
     .no_effect(),
-    integer("max_parallel_workers", "8", 0..=1_024, "The most parallel workers in all.").no_effect(),
-    integer("max_parallel_workers_per_gather", "0", 0..=1_024, "The most workers of one plan node.")
-        .no_effect(),
+    integer("max_parallel_workers", "1024", 0..=1_024, "The most workers of all statements of a gateway."),
+    integer(
+        "max_parallel_workers_per_gather",
+        "256",
+        0..=1_024,
+        "The most workers of one scan, at all nodes.",
+    ),
     boolean("parallel_leader_participation", "on", "Whether a session works beside its workers.").no_effect(),
 ];
 

@@ -60,7 +60,7 @@ impl Results {
             x.state.release(std::mem::take(&mut self.charged));
             return Ok(None);
         }
-        let mut batch = Batch::empty(keys + aggregates.len());
+        let mut batch = Batch::empty(keys + aggregates.len() * (1 + usize::from(x.state.is_worker)));
         self.has_file = false;
         while batch.len() < BATCH_ROWS
             && !self.has_file
@@ -70,6 +70,10 @@ impl Results {
             x.eval.settings.interrupt.check()?;
             for (i, state) in states.into_iter().enumerate() {
                 let a = &aggregates[i];
+                if x.state.is_worker {
+                    row.extend(state.into_partial()?);
+                    continue;
+                }
                 row.push(match a.fold.is_some() || self.arguments.has([at, i]) {
                     true => Box::pin(self.complete([at, i], a, state, x)).await?,
                     false => state.finish(x.eval.settings)?,

@@ -78,6 +78,20 @@ impl Router {
         }
     }
 
+    /// The leader of a key, unless that is delayed, or is far while this region can answer.
+    pub(crate) fn best_reader(&self, who: &ReadAs, key: &[u8], spans_regions: bool) -> NodeId {
+        let leader = self.leader(key).filter(|node| self.is_worth_a_guess(*node)).unwrap_or(self.node);
+        if !spans_regions || leader == self.node || read(&self.nearby).nodes.contains(&leader) {
+            return leader;
+        }
+        let is_closed_here = self.local.readable_here(&[KeyRange::point(key)]) >= Some(who.uncertain_to);
+        let is_global = self.has_global_reads(key);
+        if is_closed_here || is_global && self.local.shards().of_key(key).is_some() {
+            return self.node;
+        }
+        self.nearby_replica(key).filter(|_| is_global || self.may_be_closed(who)).unwrap_or(leader)
+    }
+
     /// Up to which timestamp these ranges can be read in this region, as far as can be told without asking.
     pub(crate) fn readable_nearby(&self, ranges: &[KeyRange]) -> Option<Timestamp> {
         let readable = |part: KeyRange| {

@@ -6,5 +6,6 @@ mod differential;
 mod drivers;
 mod isolation;
 mod large;
+mod parallel;
 mod pushdown;
 mod sessions;

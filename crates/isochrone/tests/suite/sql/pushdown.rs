@@ -53,7 +53,7 @@ const QUERIES: &[&str] = &[
 ];
 
 /// The rows, or the SQLSTATE.
-async fn run(client: &Client, sql: &str) -> Result<Vec<String>, String> {
+pub(super) async fn run(client: &Client, sql: &str) -> Result<Vec<String>, String> {
     let messages = client
         .simple_query(sql)
         .await
@@ -67,14 +67,19 @@ async fn run(client: &Client, sql: &str) -> Result<Vec<String>, String> {
     Ok(messages.iter().filter_map(line).collect())
 }
 
-async fn ok(client: &Client, sql: &str) -> Vec<String> {
+pub(super) async fn ok(client: &Client, sql: &str) -> Vec<String> {
     run(client, sql).await.unwrap_or_else(|code| panic!("{sql}: {code}"))
 }
 
 async fn assert_same(client: &Client, sql: &str) {
     let mut answers = Vec::new();
     for rows in ["0", "3", "DEFAULT"] {
-        ok(client, &format!("SET pushdown_after_rows = {rows}")).await;
+        let workers = if rows == "0" { "0" } else { "DEFAULT" };
+        ok(
+            client,
+            &format!("SET pushdown_after_rows = {rows}; SET max_parallel_workers_per_gather = {workers}"),
+        )
+        .await;
         let mut lines = ok(client, sql).await;
         if sql.contains("GROUP BY") {
             lines.sort();
