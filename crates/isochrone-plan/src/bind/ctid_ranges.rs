@@ -1,7 +1,7 @@
 //! Ranges of `ctid`, by which parallel readers divide a table. They become ranges of the key's first column.
 //!
 //! Invariant
-//!   CTID4  The added conditions follow from the comparisons, which stay. So they only spare reads.
+//!   TID4  The added conditions follow from the comparisons, which stay. So they only spare reads.
 
 use std::ops::RangeInclusive;
 

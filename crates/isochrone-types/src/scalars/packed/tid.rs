@@ -134,7 +134,7 @@ pub(super) fn export(tid: &Arc<[u8]>, settings: &Settings) -> Result<u64> {
         return Ok(number(tid));
     }
     let mut generations = settings.tids.generations.lock().unwrap_or_else(PoisonError::into_inner);
-    // A hash, so that a row keeps its handle. Its item is one that clients read rightly (CTID2).
+    // A hash, so that a row keeps its handle. Its item is one that clients read rightly (TID2).
     let handle_of = |hash: u64| {
         let bits = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 18;
         HANDLES.start | (bits & !0xffff) | (bits & pages::ITEM_MAX) | 1

@@ -10,18 +10,18 @@
 //! Any other key has no place of its own, and sorts at the nearest end of a zone.
 //!
 //! Invariants
-//!   CTID1  A place depends on the key alone, and stands for one key at most.
-//!   CTID2  Items go from 1 to 32,767, and the last page is empty. DuckDB reads an item as a signed number,
+//!   TID1  A place depends on the key alone, and stands for one key at most.
+//!   TID2  Items go from 1 to 32,767, and the last page is empty. DuckDB reads an item as a signed number,
 //!          and its ranges include item 0 of the page at which the next one begins.
-//!   CTID3  Places never fall as keys rise, among the positive keys and among the others.
+//!   TID3  Places never fall as keys rise, among the positive keys and among the others.
 
 use std::ops::RangeInclusive;
 
 /// The keys in each of the first pages. A page of PostgreSQL has about as many short rows.
 pub const KEYS_PER_PAGE: u64 = 128;
-/// The highest item (CTID2).
+/// The highest item (TID2).
 pub(super) const ITEM_MAX: u64 = i16::MAX as u64;
-/// The two runs of keys whose places ascend (CTID3), in the order of their pages.
+/// The two runs of keys whose places ascend (TID3), in the order of their pages.
 pub const RUNS: [RangeInclusive<i64>; 2] = [1..=i64::MAX, i64::MIN..=0];
 
 const SMALL: Zone = Zone { keys: 1..=1 << 36, first_page: 0, items: KEYS_PER_PAGE };
@@ -113,11 +113,11 @@ mod tests {
 
     #[test]
     fn places_ascend_and_lead_back_to_their_keys() {
-        assert!(edges().is_sorted_by_key(|key| place(*key).0), "CTID3");
+        assert!(edges().is_sorted_by_key(|key| place(*key).0), "TID3");
         for key in edges() {
             let (at, is_own) = place(key);
-            assert_eq!(key_at(at) == Some(key), is_own, "CTID1: {key}");
-            assert!((1..=ITEM_MAX).contains(&(at & 0xffff)) && at >> 16 < u32::MAX.into(), "CTID2: {key}");
+            assert_eq!(key_at(at) == Some(key), is_own, "TID1: {key}");
+            assert!((1..=ITEM_MAX).contains(&(at & 0xffff)) && at >> 16 < u32::MAX.into(), "TID2: {key}");
             assert!(!(1 << 31..3 << 30).contains(&(at >> 16)), "{key} is among the handles");
         }
     }
