@@ -150,7 +150,7 @@ as_18() { POSTGRES_VERSION=18 beside_18 "$@"; }
 # input NAME: prints the path of a test set that no registry has.
 input() {
   local path=${ISOCHRONE_INPUTS:-$cache/inputs}/$1
-  [ -e "$path" ] || skip "$path is missing; see docs/contributing.md" >&2
+  [ -e "$path" ] || skip "$path is missing; see docs/internals/contributing.md" >&2
   echo "$path"
 }
 

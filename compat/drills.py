@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Causes incidents on a cluster, and solves each with the commands that docs/runbook.md gives for it.
+"""Causes incidents on a cluster, and solves each with the commands that docs/guides/runbook.md gives for it.
 
     cargo build --release && sudo compat/drills.py
 
@@ -21,7 +21,7 @@ from harness.checks import check
 from harness.nodes import Cluster, fixed_port
 from harness.processes import Process, attempt, run
 
-RUNBOOK = (PACKAGING.parent / "docs/runbook.md").read_text()
+RUNBOOK = (PACKAGING.parent / "docs/guides/runbook.md").read_text()
 DIGEST = "SELECT count(*), sum(id * total), sum(customer) FROM orders"
 # The others depend on the machine.
 WATCHED = "Isochrone(Node|Shards|Disk|Slot|Backup).*"

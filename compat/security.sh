@@ -53,7 +53,7 @@ first "$bin" node decommission 4 --cluster 192.0.2.1:7433 >/dev/null
 kill -9 "${pids[4]}" && wait "${pids[4]}" 2>/dev/null || start 4
 check "a removed node is refused" yes eval "await 'was refused.*node 4 was removed' log1 && echo yes"
 
-# The steps of docs/security.md.
+# The steps of docs/guides/security.md.
 "$bin" cert authority new
 for n in 1 2 3; do cat new/ca.crt >>node$n/certs/ca.crt; done && sleep 15
 for n in 1 2 3; do cp new/authority.key node$n/certs && rm node$n/certs/node.crt; done && sleep 15

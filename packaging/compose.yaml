@@ -3,7 +3,8 @@
 #   ISOCHRONE_INITIAL_PASSWORD=.. docker compose -f packaging/compose.yaml up
 #   psql -h 127.0.0.1 -p 5433 -U root isochrone
 #
-# Clients of Kafka and etcd need TLS and a login; see docs/deployment.md. They are told the published ports.
+# Clients of Kafka and etcd need TLS and a login; see docs/guides/deployment.md.
+# They are given the published ports.
 name: isochrone
 
 x-image: &image

@@ -1,4 +1,4 @@
-# Three Isochrone nodes for Kubernetes 1.30 or later. docs/deployment.md says how to create the two secrets
+# Three Isochrone nodes for Kubernetes 1.30 or later. docs/guides/deployment.md says how to create the two secrets
 # and the image.
 apiVersion: v1
 kind: Service

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the commands of docs/kafka-tools.md, as the page has them, and checks what they do.
+"""Runs the commands of docs/guides/kafka-tools.md, as the page has them, and checks what they do.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/tools.py move
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/tools.py registry VENV
@@ -38,7 +38,7 @@ WAIT_SECONDS = 60
 
 def blocks(heading: str) -> list[str]:
     """The code of one section of the page."""
-    section = (DOCS / "kafka-tools.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    section = (DOCS / "guides/kafka-tools.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"(?ms)^```\w+\n(.*?)^```", section)
 
 

@@ -189,7 +189,7 @@ def spark_session() -> Iterator[Any]:
 
 
 def read_by_ranges(spark: Any, sql: psycopg.Connection, table: str, timestamp: int) -> Any:
-    """The function of docs/reports.md."""
+    """The function of docs/guides/reports.md."""
     nodes = sql.execute(
         "SELECT sql_address, array_agg(predicate) FROM isochrone.key_ranges(%s, %s) GROUP BY 1",
         (table, PARTS),

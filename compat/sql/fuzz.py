@@ -20,7 +20,8 @@ STATEMENTS_PER_SEED = 1000
 SEEDS_PER_NODE = 50  # Shards do not merge, and idle ones cost time.
 SEEDS_PER_DISTURBED_CLUSTER = 10
 NO_INFINITE_INTERVALS = "cannot subtract infinite timestamps"  # PostgreSQL has them from version 17 on.
-# Of the seeds from 10,000 to 11,049, these have one wrong answer of PostgreSQL 15 each. See docs/compatibility.md.
+# Of the seeds from 10,000 to 11,049, these have one wrong answer of PostgreSQL 15 each.
+# See docs/reference/compatibility.md.
 MENDED_IN_18 = {10191, 10254, 10293, 10367, 10564, 10651, 10746, 10790, 10796, 10926}  # outer joins, ROLLUP and CUBE
 POSTGRES_IS_WRONG = (set() if VERSION == "18" else MENDED_IN_18) | {
     10255, 10629, 10639, 10661, 10733, 10806, 10842,  # EXCLUDE TIES

@@ -171,7 +171,7 @@ def main() -> bool:
     parser.add_argument(
         "--self-check", action="store_true", help="put a second PostgreSQL in Isochrone's place"
     )
-    # Under 15, NOT NULL follows the rules of 15 where they differ (docs/schema.md).
+    # Under 15, NOT NULL follows the rules of 15 where they differ (docs/reference/schema.md).
     usual = [name for name in TOPICS if VERSION == "18" or name != "constraints"]
     parser.add_argument("names", nargs="*", metavar="TOPIC", default=usual, help=", ".join(TOPICS))
     options = parser.parse_args()

@@ -4,7 +4,7 @@
     move_topics.py old.properties new.properties TOPIC..
 
 Each file has settings of librdkafka, one NAME=VALUE a line. Stop the topics' producers and consumers first.
-The old broker is only read. Needs confluent-kafka. See docs/kafka-tools.md.
+The old broker is only read. Needs confluent-kafka. See docs/guides/kafka-tools.md.
 """
 
 import contextlib

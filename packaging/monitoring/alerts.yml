@@ -1,4 +1,4 @@
-# Prometheus alerting rules for Isochrone. Each alert has a section of its name in docs/runbook.md.
+# Prometheus alerting rules for Isochrone. Each alert has a section of its name in docs/guides/runbook.md.
 # All nodes report the same cluster, so those alerts are grouped by job: give each cluster a job of its own,
 # whose name begins with "isochrone".
 groups:

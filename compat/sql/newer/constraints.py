@@ -11,7 +11,7 @@ NULLABLE = """SELECT table_name, column_name, is_nullable FROM information_schem
 
 
 def change(rng: Random, is_uniform: bool) -> str:
-    """NOT VALID is drawn only where parent and child change together: docs/schema.md has the differences."""
+    """NOT VALID is drawn only where parent and child change together, since other cases differ from PostgreSQL."""
     column, enforced = rng.choice("abc"), rng.choice(["ENFORCED", "NOT ENFORCED"])
     name = rng.choice([f"{column}_set", f"{column}_set", f"t_{column}_not_null"])
     validity = rng.choice(["", " NOT VALID"]) if is_uniform else ""

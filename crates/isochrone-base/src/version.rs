@@ -47,7 +47,7 @@ pub const BACKFILL: u32 = 2;
 /// Nodes may require TLS of each other: none goes back to a release without it.
 pub const NODE_TLS: u32 = 2;
 
-/// The stored forms and messages of the safety and access checks that `docs/upgrade.md` lists for version 3.
+/// The stored forms and messages of the safety and access checks that `docs/guides/upgrade.md` lists for version 3.
 pub const GUARDS: u32 = 3;
 /// The stored forms and messages by which transactions at different nodes behave as on one server: observed
 /// snapshots, locks that follow a leader, owners of sequences, locks by object, and one list of sessions.

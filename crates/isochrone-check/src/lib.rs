@@ -12,7 +12,7 @@
 //! is written at the head of each module.
 //!
 //! A finding carries the id of the invariant that broke. T1 to T13 are those of the commit protocol
-//! (`docs/commit-protocol.md`, section 9); these come on top of them:
+//! (`docs/internals/commit-protocol.md`, section 9); these come on top of them:
 //!
 //!   CH1  A transaction sees its own writes, and no key changes under it (the latter from snapshot isolation up).
 //!   CH2  Every value that was read had been written by somebody.

@@ -144,7 +144,7 @@ pub fn parse_defaults(text: &str) -> Result<Vec<(String, String)>, InvalidConfig
 #[derive(Debug)]
 pub struct InvalidConfig(pub String);
 
-/// What the settings mean. `docs/kafka.md` explains each.
+/// What the settings mean. `docs/guides/kafka.md` explains each.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
     /// `cleanup.policy` includes `compact`.

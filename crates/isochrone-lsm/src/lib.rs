@@ -1,5 +1,5 @@
 //! A log-structured merge tree: an ordered map of bytes with atomic batches and snapshots, and without a log.
-//! `docs/storage-engine.md` explains it, and `docs/formats/storage.md` specifies its files.
+//! `docs/internals/storage-engine.md` explains it, and `docs/formats/storage.md` specifies its files.
 //!
 //! A module uses only those on lower lines.
 //!

@@ -1,4 +1,4 @@
-//! The commit protocol (`docs/commit-protocol.md`) as an explicit-state model, searched breadth first.
+//! The commit protocol (`docs/internals/commit-protocol.md`) as an explicit-state model, searched breadth first.
 //!
 //!     Config ──▶ Model ── successors ──▶ search ──▶ Report: all states hold T1 to T12, or the shortest trace to one
 //!     (bounds)     │                                that does not
@@ -22,7 +22,7 @@
 //! * [`regrouping`] and [`stale_replicas`]: splits and merges, and a node that has missed them, likewise.
 //!
 //! Messages are lost, duplicated and late; coordinator and recoverers crash at any step; leases move; floors pass. What is
-//! not modelled is listed in `docs/model.md`.
+//! not modelled is listed in `docs/internals/model.md`.
 #![forbid(unsafe_code)]
 
 pub mod advisory;

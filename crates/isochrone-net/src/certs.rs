@@ -1,4 +1,4 @@
-//! The certificate directory and the cluster's authority. `docs/security.md` lists the files.
+//! The certificate directory and the cluster's authority. `docs/guides/security.md` lists the files.
 //!
 //! Files are replaced whole and durably, and only their owner can read them. `ca.crt` is written after `authority.key`, so
 //! a directory without it has no authority yet. Errors name the file.

@@ -113,7 +113,7 @@ pub fn is_host(host: &str) -> bool {
     name(host).is_ok()
 }
 
-#[allow(deprecated, reason = "ring has no post-quantum key exchange; docs/security.md says so")]
+#[allow(deprecated, reason = "ring has no post-quantum key exchange; docs/guides/security.md says so")]
 fn provider() -> Arc<crypto::CryptoProvider> {
     Arc::new(crypto::ring::default_provider())
 }

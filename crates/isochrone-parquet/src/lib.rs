@@ -1,4 +1,4 @@
-//! Rows of SQL values as Parquet files, and back. `docs/export.md` lists how the types correspond.
+//! Rows of SQL values as Parquet files, and back. `docs/guides/export.md` lists how the types correspond.
 //!
 //! The `parquet` crate writes files and decodes the values of pages. Footers and page headers are read here,
 //! because it allocates by the sizes that a file claims (ADR 127).

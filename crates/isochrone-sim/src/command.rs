@@ -65,7 +65,7 @@ const STACK_BYTES: usize = 64 << 20;
 ///   seed=S simulated_s=... ops=... faults=... violations=... trace=HASH
 ///
 /// Exit code 0: no check failed; 1: one did; 2: the command line is wrong. What the checks are:
-/// docs/simulation.md.
+/// docs/internals/simulation.md.
 #[derive(clap::Args, Debug, Clone)]
 #[command(verbatim_doc_comment)]
 pub struct SimArgs {
@@ -79,7 +79,7 @@ pub struct SimArgs {
     #[arg(long, value_name = "N")]
     pub cpu_seconds: Option<u64>,
     /// What clients do: names, exactly these, of bank, append, register, keys and others; all: each seed picks; or a file of
-    /// your own that ends in .sql (see docs/simulation.md).
+    /// your own that ends in .sql (see docs/internals/simulation.md).
     #[arg(long, value_name = "LIST", default_value = "all")]
     pub workload: String,
     /// The level of the transactions that append: serializable, external, repeatable-read, read-committed;

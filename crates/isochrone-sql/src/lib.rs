@@ -1,7 +1,7 @@
 //! The SQL front end: sessions, portals, the plan cache, PL/pgSQL and subscriptions.
 //!
 //! [`session::Frontend`] opens sessions. A session has each statement parsed, planned and executed by the crates
-//! below, in an [`isochrone_kv::KvTxn`]. See `docs/query-journey.md`.
+//! below, in an [`isochrone_kv::KvTxn`]. See `docs/internals/query-journey.md`.
 //!
 //! This crate knows no shards, and the parser's tree goes no higher than here.
 #![forbid(unsafe_code)]

@@ -52,18 +52,18 @@ fn without_the_mistakes_the_same_configurations_hold() {
     }
 }
 
-/// `docs/model.md` has a row for every mistake.
+/// `docs/internals/model.md` has a row for every mistake.
 #[test]
 fn the_page_says_the_same() {
-    let page = include_str!("../../../../docs/model.md");
+    let page = include_str!("../../../../docs/internals/model.md");
     for Finding { mistake, invariant, steps, table_steps, config, .. } in findings() {
         let name = &config.name;
         let table = if table_steps == 0 { "-".to_string() } else { table_steps.to_string() };
         let row = format!("| `{mistake}` | {name} | {invariant} | {steps} | {table} |");
-        assert!(page.contains(&row), "docs/model.md lacks the row {row}");
+        assert!(page.contains(&row), "docs/internals/model.md lacks the row {row}");
     }
     for (row, _) in NOT_EXPRESSED {
-        assert!(page.contains(row), "docs/model.md lacks {row:?}");
+        assert!(page.contains(row), "docs/internals/model.md lacks {row:?}");
     }
 }
 

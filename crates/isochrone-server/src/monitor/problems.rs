@@ -1,5 +1,5 @@
 //! Finds the problems in the facts. Names and limits are those of `packaging/monitoring/alerts.yml`, and each
-//! has a section in `docs/runbook.md`.
+//! has a section in `docs/guides/runbook.md`.
 
 use std::time::Duration;
 

@@ -26,7 +26,8 @@ fn each_table_names_bugs_of_the_bank_once() {
 #[test]
 fn the_manual_names_each_bug_that_the_simulator_does_not_find() {
     let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/simulation.md")).unwrap();
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/simulation.md"))
+            .unwrap();
     for bug in bugs::all().filter(|bug| !is_known(bug)) {
         assert!(page.contains(&format!("`{}`", bug.name)), "{}", bug.name);
     }

@@ -18,7 +18,7 @@ fn plain_reads_and_writes_stay_in_their_region() {
     assert_eq!(costs::of_statements(1, &schema, &statements), Ok(vec![0, 0, 2]));
 }
 
-/// The table in `docs/regions.md`, with all features in one database.
+/// The table in `docs/guides/regions.md`, with all features in one database.
 #[test]
 fn a_client_at_home_waits_for_few_far_round_trips() {
     let schema = [

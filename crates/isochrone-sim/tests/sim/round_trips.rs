@@ -1,4 +1,4 @@
-//! The table of round trips in `docs/consistency.md`.
+//! The table of round trips in `docs/reference/consistency.md`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The limits of `docs/limits.md` on length, depth and time (PS1).
+//! The limits of `docs/reference/limits.md` on length, depth and time (PS1).
 
 use std::sync::mpsc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Each invariant id has one definition, every reference finds it, and `docs/invariants.md` says where it is.
+//! Each invariant id has one definition, every reference finds it, and the index in the manual says where it is.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,9 +6,9 @@ use crate::repository::root;
 use crate::text::{Line, assert_none, lines, words};
 
 /// The page that lists the families. Its column of files is generated.
-const INDEX: &str = "docs/invariants.md";
+const INDEX: &str = "docs/internals/invariants.md";
 /// The only page that defines ids. Other ids are defined beside the code that upholds them.
-const PROTOCOL: &str = "docs/commit-protocol.md";
+const PROTOCOL: &str = "docs/internals/commit-protocol.md";
 
 /// The prefix of a word that has the shape of an id: up to three capitals, then one or two digits.
 fn prefix(word: &str) -> Option<&str> {

@@ -9,7 +9,7 @@ fn read(path: &str) -> String {
 
 #[test]
 fn alerts_and_sections_of_the_runbook_match() {
-    let [rules, runbook] = ["packaging/monitoring/alerts.yml", "docs/runbook.md"].map(read);
+    let [rules, runbook] = ["packaging/monitoring/alerts.yml", "docs/guides/runbook.md"].map(read);
     let alerts = Vec::from_iter(rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")));
     assert!(!alerts.is_empty());
     let (runbook, _) = runbook.split_once("\n## Incidents").unwrap();

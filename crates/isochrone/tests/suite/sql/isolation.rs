@@ -1,7 +1,7 @@
 //! The isolation matrix: ten anomalies (after Martin Kleppmann's Hermitage) at three levels, on one shard and on two, by
 //! primary key, by secondary index and by a filter on neither, in the simple and in the extended protocol.
 //!
-//! What is shown, with the ids of `docs/consistency.md`:
+//! What is shown, with the ids of `docs/reference/consistency.md`:
 //!   I1  READ COMMITTED and REPEATABLE READ: what every transaction reads, how it ends and what is there at the end is what
 //!       PostgreSQL 15 shows (`isolation/postgresql-15.txt`). One difference: a transaction at REPEATABLE READ that waited
 //!       for a row goes on as if it had begun after the wait, if nothing that it has read has changed; PostgreSQL ends it
