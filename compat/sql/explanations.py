@@ -1,4 +1,4 @@
-"""The known differences from PostgreSQL, for schedules.py. docs/reference/consistency.md gives their reasons.
+"""The known differences from PostgreSQL, for schedules.py. ADR 46 gives their reasons.
 
 A difference is not excused by its looks. Its schedule runs on PostgreSQL again, without the suspected cause,
 and PostgreSQL must then do what Isochrone did.

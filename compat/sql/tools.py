@@ -49,7 +49,7 @@ DESCRIPTIONS = [
     *("dRs", "dl+", "dy", "des", "dx citext", "dconfig transaction_timeout", "l shop", "z shop.orders"),
     *("sf shop.pay", "sf shop.remark", "sf shop.tidy", "sv shop.lines", "sv shop.cards"),
 ]
-# What may differ (docs/reference/catalog.md): a pattern, and what replaces it in the output of both servers.
+# What may differ (docs/reference/differences.md): a pattern, and what replaces it in the output of both servers.
 KNOWN_IN_DUMPS = [
     (r"(?m)^(ALTER SCHEMA public OWNER TO root|COMMENT ON EXTENSION .*);\n", ""),
 ]

@@ -3,8 +3,8 @@
 //!
 //! Three nodes, each as far from the others; a gateway; its shards led by itself, or by another node. What
 //! took less than three tenths of a round trip more than n of them took n: disks, and the steps of the world.
-//! Nothing contends, and leases are warm: the table of `docs/reference/consistency.md`. (Leases are renewed when 150 ms
-//! are left of them: a quorum that is further away than that makes reads wait for them.)
+//! Nothing contends, and leases are warm: the table of `docs/reference/consistency.md`. (Leases are
+//! renewed when 150 ms are left of them: a quorum that is further away than that makes reads wait for them.)
 
 use std::sync::Arc;
 use std::time::Duration;
