@@ -62,6 +62,9 @@ pub const METRICS: &[Metric] = &[
     gauge("isochrone_storage_memtable_bytes", "Bytes written but not durable in the engine.", |s| {
         s.memtable_bytes
     }),
+    gauge("isochrone_storage_cache_bytes", "Bytes in the block cache, which fills up to its size.", |s| {
+        s.cache_bytes
+    }),
     gauge("isochrone_storage_snapshots", "Snapshots and scans held.", |s| s.snapshots),
     gauge("isochrone_storage_poisoned", "1 after a failed flush or compaction.", |s| {
         s.poisoned.is_some() as u64

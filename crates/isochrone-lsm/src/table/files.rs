@@ -131,6 +131,11 @@ impl Files {
         })
     }
 
+    /// What the cache holds. Blocks of removed files stay until newer ones displace them.
+    pub fn cache_bytes(&self) -> u64 {
+        self.cache.weight()
+    }
+
     /// The folder of the manifest.
     pub fn tree_folder(&self) -> PathBuf {
         self.directory.join("tree")

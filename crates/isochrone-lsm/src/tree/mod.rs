@@ -336,6 +336,7 @@ impl Tree {
             value_files: version.values.len() as u64,
             disk_bytes,
             memtable_bytes: gate.active_bytes + gate.sealed_bytes,
+            cache_bytes: self.files.cache_bytes(),
             snapshots: self.snapshots.load(Ordering::Relaxed),
             damage: self.files.damage.get().cloned(),
             poisoned: gate.poison.as_ref().map(ToString::to_string),

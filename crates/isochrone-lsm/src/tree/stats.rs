@@ -33,6 +33,8 @@ pub struct Stats {
     pub disk_bytes: u64,
     /// Bytes not durable yet, now.
     pub memtable_bytes: u64,
+    /// Bytes in the block cache, now.
+    pub cache_bytes: u64,
     /// Snapshots and scans held, now.
     pub snapshots: u64,
     /// Why flushes stopped, if they did.
