@@ -157,6 +157,8 @@ pub const SCRAM_SHA_512: u32 = 4;
 pub const CTID_PAGES: u32 = 4;
 /// There are jobs that export tables, and gateways write the files of each other's exports.
 pub const EXPORTS: u32 = 4;
+/// Nodes store the samples and events of the console, and copy each other's.
+pub const HISTORY: u32 = 4;
 
 /// What to do about a [`refusal`].
 pub const FINISH_HINT: &str = "Once all nodes run the new release: isochrone upgrade finish.";

@@ -5,6 +5,7 @@
 //!       isochrone.doubt  and other flags ([`Flag`])
 //!       isochrone.witness  how far the logs of other nodes were
 //!       isochrone.peers  where other nodes were last seen: a hint, rewritten when it changes
+//!       isochrone.history  the graphs and events of the console
 //!       LOCK             held (flock) while a process has the directory open
 //!       certs/           keys and certificates
 //!       wal/             the node log

@@ -7,6 +7,7 @@
 //!     truncation   how much of a log is kept for followers
 //!     cluster      identity, routing, liveness, snapshots, placement and healing
 //!     gc           garbage collection of old versions
+//!     history      samples and events for the console
 //!     machine      adapters between consensus and the shards
 //!     staging      the files of snapshots that wait to be installed
 //!     services     what the layers above can ask for besides transactions
@@ -20,6 +21,7 @@ pub mod cluster;
 pub mod datadir;
 pub mod encryption;
 mod gc;
+pub mod history;
 mod machine;
 mod node;
 pub mod quarantine;

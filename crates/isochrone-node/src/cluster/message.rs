@@ -67,6 +67,8 @@ pub enum Kind {
     StampedUnlock = 19,
     /// A question about the rows that the receiver of a snapshot has. Cluster version 4.
     Inventory = 20,
+    /// A question for the samples and events of a node. Cluster version 4.
+    History = 21,
 }
 
 impl Kind {
@@ -94,6 +96,7 @@ impl Kind {
             Kind::Relayed,
             Kind::StampedUnlock,
             Kind::Inventory,
+            Kind::History,
         ];
         let first = *payload.first().ok_or(DecodeError::Truncated(0))?;
         let kind =

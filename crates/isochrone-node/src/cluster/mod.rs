@@ -22,6 +22,7 @@
 //!     node_list  the answer to `isochrone node ls`
 //!     placement  shards move, split and merge
 //!     healing    damage, old copies, lost majorities
+//!     history    events, and the copies of the other nodes' histories
 //!     calls      the requests that placement and healing send to other nodes
 //!     background the periodic tasks
 //!     lock_*     row locks across a change of leader or path; `remote_locks` has those of other gateways
@@ -46,6 +47,7 @@ mod cut_off;
 pub mod deadlocks;
 mod global_reads;
 pub(crate) mod healing;
+mod history;
 pub mod leaders;
 pub mod liveness;
 mod lock_ledger;
@@ -105,6 +107,7 @@ use self::placement::Placing;
 use self::router::Router;
 use self::snapshots::Incoming;
 use crate::datadir::Identity;
+use crate::history::{History, Subject};
 use crate::services::Services;
 
 /// The widest difference between the clocks of two nodes. Timestamps from further ahead are refused.
@@ -189,6 +192,8 @@ pub struct Cluster {
     pub(crate) clocks: Clocks,
     pub(crate) placing: Placing,
     pub(crate) healing: Healing,
+    /// The samples and events of all nodes.
+    pub history: Mutex<History>,
     sequencers: sequences::Sequencers,
     pub(crate) services: OnceLock<Weak<Services>>,
     store: OnceLock<Weak<Store>>,
@@ -258,6 +263,7 @@ impl Cluster {
             clocks: parts.clocks,
             placing: parts.placing,
             healing: parts.healing,
+            history: Default::default(),
             sequencers: Default::default(),
             services: OnceLock::new(),
             store: OnceLock::new(),
@@ -520,6 +526,7 @@ impl Cluster {
                 Kind::Relayed => Ok(this.relay_call(from, payload).await),
                 Kind::Sequence => this.answer_for_sequence(body).await,
                 Kind::Snapshot => snapshots::receive(&this, from.node, body).await,
+                Kind::History => this.answer_for_history(body),
                 Kind::Inventory => snapshots::answer(&this, body).await,
                 Kind::Gateway => match this.liveness.gateway() {
                     Some(gateway) => gateway.told(from.node, body).await,
@@ -662,6 +669,7 @@ impl Cluster {
             .map_err(|_| Error::TooLarge("out of node ids".into()))?;
         let node = NodeId(first + n);
         tracing::info!(%node, address, "a node joins");
+        self.record_event(Subject::Node, format!("Node {node} has joined from {address}."));
         self.network.set_peer(node, &address);
         Ok(Membership {
             cluster: self.identity.cluster,

@@ -20,6 +20,7 @@ use isochrone_net::BoxFuture;
 
 use super::message::News;
 use super::{Cluster, NEWS_EVERY};
+use crate::history::Subject;
 
 /// How many rounds of news a peer is given to connect again and call.
 const CALL_ROUNDS: usize = 4;
@@ -122,6 +123,10 @@ impl Cluster {
                     let raised = self.local.shards().raise_version(newest);
                     raised.map_err(|e| Error::Stopped(e.to_string()))?;
                     tracing::info!(version = newest, "the upgrade is finished");
+                    self.record_event(
+                        Subject::Node,
+                        format!("The cluster was upgraded to version {newest}."),
+                    );
                     self.exchange_news().await;
                 }
                 Ok::<_, Error>(behind)

@@ -134,6 +134,11 @@ impl Mesh {
         lock(&self.topology).vitals().pace
     }
 
+    /// How quick this node is.
+    pub fn vitals(&self) -> Vitals {
+        *lock(&self.topology).vitals()
+    }
+
     /// Sets [`Vitals::processor_percent`].
     pub fn set_processor_use(&self, percent: u64) {
         lock(&self.topology).vitals().processor_percent = percent;

@@ -15,12 +15,12 @@ use isochrone_base::{Members, NodeId, bank};
 use isochrone_kv::Error;
 use isochrone_placement::{Descriptor, Halvings, Health, Intent, Memory, Plan, Survey, plan};
 
-use super::reshape::count_split;
 use super::traffic::{Gathered, PERIOD};
 use crate::cluster::Cluster;
 use crate::cluster::background::{SECOND, tried};
 use crate::cluster::calls::Call;
 use crate::cluster::leaders::META_SHARD;
+use crate::history::Subject;
 
 /// The pause after a round that had something to do.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
@@ -145,6 +145,14 @@ impl Cluster {
                 Ok(())
             })
             .await?;
+            for (shard, target) in survey.targets.iter().filter(|(shard, new)| read.get(shard) != Some(new)) {
+                let (to, why) = (target.members(), target.reason.words());
+                let text = format!("Shard {shard} is moving to the nodes {to} (reason: {why}).");
+                self.record_event(Subject::Shard, text);
+            }
+            for node in emptied {
+                self.record_event(Subject::Node, format!("Node {node} was removed from the cluster."));
+            }
         }
         let steps: Vec<_> = survey
             .shards
@@ -157,7 +165,7 @@ impl Cluster {
             .collect();
         let merges = merges.iter().map(|merge| self.begin_merge(merge));
         let splits = splits.into_iter().map(|(shard, keys, why)| async move {
-            self.split_off(&shard, keys).await.map(|()| count_split(shard.shard, why.name()))
+            self.split_off(&shard, keys).await.map(|()| self.report_split(shard.shard, why.name()))
         });
         let transfers = transfers.into_iter().map(|(shard, from, to)| {
             tracing::info!(%shard, %from, %to, "a leadership moves");

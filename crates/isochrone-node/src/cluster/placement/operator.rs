@@ -13,6 +13,7 @@ use isochrone_shard::Admin;
 use isochrone_shard::api::ShardClient;
 
 use crate::cluster::Cluster;
+use crate::history::Subject;
 
 /// Attempts to reach the leader of a shard.
 const ATTEMPTS_MAX: u32 = 20;
@@ -87,6 +88,9 @@ impl Cluster {
                 check_enough(&survey, &stored.settings, node)
             })
             .await?;
+            if survey.policy.settings.intent(node).is_none_or(|old| matches!(old, Intent::ReplacedBy(_))) {
+                self.record_event(Subject::Node, format!("Node {node} is being decommissioned."));
+            }
             left_on(&survey, node).map(Some)
         })
     }
@@ -109,6 +113,7 @@ impl Cluster {
                 Ok(())
             })
             .await?;
+            self.record_event(Subject::Node, format!("Node {node} was recommissioned."));
             if survey.nodes[&node].health < Health::Suspect && self.places() {
                 self.order::<()>(node, &crate::cluster::calls::Call::Undrain, crate::cluster::SILENT_AFTER)
                     .await?;
@@ -142,6 +147,9 @@ impl Cluster {
                 check_enough(&survey, &stored.settings, old)
             })
             .await?;
+            if survey.policy.settings.intent(old) != Some(Intent::ReplacedBy(new)) {
+                self.record_event(Subject::Node, format!("Node {old} is being replaced by node {new}."));
+            }
             left_on(&survey, old)
         })
     }
@@ -152,7 +160,11 @@ impl Cluster {
             lost.iter().for_each(|node| stored.settings.set_intent(*node, Some(Intent::Removed)));
             Ok(())
         };
-        self.edit(&remove).await.map(drop)
+        self.edit(&remove).await?;
+        for node in lost {
+            self.record_event(Subject::Node, format!("Node {node} was removed from the cluster as lost."));
+        }
+        Ok(())
     }
 
     /// Sets a shard's target voters, of which there must be at least one. The allocator may move it on

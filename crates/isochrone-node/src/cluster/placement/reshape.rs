@@ -19,6 +19,7 @@ use isochrone_shard::{Admin, Cut, Shard, ShardMeta};
 use crate::cluster::Cluster;
 use crate::cluster::background::{OFTEN, SECOND, on_disk, tried};
 use crate::cluster::calls::Call;
+use crate::history::Subject;
 use crate::services::error;
 
 /// Ids below are the shards of a new cluster.
@@ -37,11 +38,6 @@ const STEP_WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// Longest wait for a split, and for the flushes before a merge. No request waits meanwhile.
 const WORK_WAIT_MAX: Duration = Duration::from_secs(10);
 
-pub(super) fn count_split(shard: ShardId, why: &'static str) {
-    tracing::info!(%shard, why, "a shard was split");
-    metrics::counter!("isochrone_placement_splits_total", "by" => why).increment(1);
-}
-
 /// What is kept between rounds.
 #[derive(Default)]
 struct Sizes {
@@ -56,6 +52,12 @@ struct Sizes {
 }
 
 impl Cluster {
+    pub(super) fn report_split(&self, shard: ShardId, why: &'static str) {
+        tracing::info!(%shard, why, "a shard was split");
+        metrics::counter!("isochrone_placement_splits_total", "by" => why).increment(1);
+        self.record_event(Subject::Shard, format!("Shard {shard} was split (reason: {why})."));
+    }
+
     /// An id that no shard ever had.
     pub(crate) async fn new_shard_id(&self) -> Result<ShardId, Error> {
         let counter = [&keyspace::COUNTER[..], b"shard"].concat();
@@ -120,7 +122,7 @@ impl Cluster {
                 keys = all.within(&KeyRange::from_key(middle));
             }
         }
-        self.split_off_here(keys, epoch).await.inspect(|()| count_split(id, "repair"))
+        self.split_off_here(keys, epoch).await.inspect(|()| self.report_split(id, "repair"))
     }
 
     /// Splits empty pinned keys from others, without a boundary that would keep the halves apart.
@@ -183,7 +185,7 @@ impl Cluster {
                 if tried("a split", self.within(WORK_WAIT_MAX, self.split_here(Cut::At(at.clone()))).await)
                     .is_some()
                 {
-                    count_split(shard.id(), why);
+                    self.report_split(shard.id(), why);
                     sizes.waiting.extend(shards.of_key(&at).map(|right| right.id()));
                 }
                 sizes.waiting.insert(shard.id());
@@ -343,6 +345,8 @@ impl Cluster {
                 .await?;
                 at_left(MergeStep::End).await?;
                 tracing::info!(left = %id.left.0, right = %id.right.0, "two shards were merged");
+                let text = format!("Shard {} was merged into shard {}.", id.right.0, id.left.0);
+                self.record_event(Subject::Shard, text);
                 metrics::counter!("isochrone_placement_merges_total").increment(1);
                 Ok(())
             }
