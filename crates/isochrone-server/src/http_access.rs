@@ -36,7 +36,7 @@ use crate::http_origin::{self, Host};
 /// Routes that say only yes or no. Their connections stay within the limits of those that have not logged in.
 const PROBES: [&str; 2] = ["/health/live", "/health/ready"];
 /// Routes that show no rows and change nothing.
-const MONITORING: [&str; 4] = ["/", "/events", "/health", "/metrics"];
+const MONITORING: [&str; 5] = ["/", "/events", "/timeline", "/health", "/metrics"];
 /// A connection is closed if none of its requests was allowed within this time.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of a request's head; a larger one is 431.

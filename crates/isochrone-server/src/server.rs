@@ -277,7 +277,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let _opening_lanes =
         tokio::task::JoinSet::from_iter([open_lanes(opened.node().clone(), transport.clone())]);
     readiness.takes_part(opened.node().clone());
-    let _history = tokio::task::JoinSet::from_iter([monitor.clone().keep_history(processors)]);
+    let history =
+        tokio::task::JoinSet::from_iter([monitor.clone().keep_history(opened.node().clone(), processors)]);
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));
     let adopting = tokio::spawn({
         let bootstrap = bootstrap.clone();
@@ -433,6 +434,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         requiring_tls.abort();
         sequences.resign().await;
         node.cluster.give_all_away(LEADERS_DRAIN).await;
+        drop(history);
         running.close().await?;
         transport.shutdown().await;
         served.context("serving SQL clients")?;

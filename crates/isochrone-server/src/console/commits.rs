@@ -4,7 +4,7 @@ use isochrone_base::Timestamp;
 use isochrone_syntax::moment;
 use isochrone_types::Error;
 
-use super::html::{self, ROWS_MAX, escape};
+use super::table::{Row, SEARCHED_MAX, table};
 use super::visit::Visit;
 
 /// How far back commits are looked for, until there is one.
@@ -21,25 +21,21 @@ pub(super) async fn render(visit: &Visit<'_>) -> Result<String, Error> {
             recent = visit.rows(&sql).await?;
         }
     }
-    let newest = recent.first().map(|row| (row[0].clone(), row[1].clone()));
-    let Some((txn, at)) = visit.parameter("txn").zip(visit.parameter("at")).or(newest) else {
+    let newest = recent.first().map(|row| (&*row[0], &*row[1]));
+    let Some((txn, at)) = visit.view.get("txn").zip(visit.view.get("at")).or(newest) else {
         return Ok("<h2>Commits</h2>No row has changed in the last hour.".to_owned());
     };
     // Only numbers go into the statements.
-    let chosen =
-        u64::from_str_radix(&txn, 16).ok().zip(moment::number(&at).filter(|at| *at > Timestamp::MIN));
+    let chosen = u64::from_str_radix(txn, 16).ok().zip(moment::number(at).filter(|at| *at > Timestamp::MIN));
     let (txn, at) = chosen.ok_or_else(|| Error::invalid_parameter("txn and at must name a commit"))?;
     let database = String::from_iter(url::form_urlencoded::byte_serialize(visit.database().as_bytes()));
-    let row = |row: &Vec<String>| {
-        let cells = Vec::from_iter(row.iter().map(|cell| escape(cell)));
-        let link = format!("./commits?database={database}&amp;txn={}&amp;at={}", cells[0], cells[1]);
-        format!("<tr><td><a href='{link}'>{}</a><td>{}", cells[0], cells[1..].join("<td>"))
+    let row = |cells: Vec<String>| {
+        let link = Some(format!("./commits?database={database}&txn={}&at={}", cells[0], cells[1]));
+        Row { link, ..cells.into() }
     };
-    Ok(format!(
-        "{}<h2>Recent commits</h2><table><tr><th>transaction<th>timestamp<th>rows<th>shards<th>tables{}</table>",
-        journey(visit, &format!("{txn:016x}"), at).await?,
-        String::from_iter(recent.iter().map(row))
-    ))
+    let columns = ["transaction", "timestamp", "rows", "shards", "tables"];
+    let recent = table(&visit.view, "Recent commits", &columns, recent.into_iter().map(row));
+    Ok(journey(visit, &format!("{txn:016x}"), at).await? + &recent)
 }
 
 async fn journey(visit: &Visit<'_>, txn: &str, at: Timestamp) -> Result<String, Error> {
@@ -53,11 +49,11 @@ async fn journey(visit: &Visit<'_>, txn: &str, at: Timestamp) -> Result<String, 
                 (SELECT string_agg(node::text, ', ' ORDER BY node) FROM r
                  WHERE r.shard = w.shard AND applied >= log_index),
                 file || ' at ' || \"offset\"
-         FROM isochrone.wal w WHERE left(txn, 16) = '{txn}' ORDER BY file, \"offset\" LIMIT {ROWS_MAX} + 1"
+         FROM isochrone.wal w WHERE left(txn, 16) = '{txn}' ORDER BY file, \"offset\" LIMIT {SEARCHED_MAX} + 1"
     );
     let changes = format!(
         "SELECT seq, shard, op, \"table\", key::text FROM isochrone.changes('{}', '{at}')
-         WHERE txn = '{txn}' LIMIT {ROWS_MAX} + 1",
+         WHERE txn = '{txn}' LIMIT {SEARCHED_MAX} + 1",
         at.prev()
     );
     let (entries, changes) = (visit.rows(&entries).await?, visit.rows(&changes).await?);
@@ -67,13 +63,14 @@ async fn journey(visit: &Visit<'_>, txn: &str, at: Timestamp) -> Result<String, 
     );
     let logs = match entries.is_empty() {
         true => format!("<h2>{title}</h2>This node has no replica of them, or has truncated these entries."),
-        false => html::table(title, &headings, entries.into_iter()),
+        false => table(&visit.view, title, &headings, entries),
     };
     let verdict = if changes.is_empty() { "changed no row" } else { "committed" };
-    let global = html::table(
+    let global = table(
+        &visit.view,
         "2. In the global log",
         &["change", "shard", "operation", "table", "key"],
-        changes.into_iter(),
+        changes,
     );
     Ok(format!(
         "<section class='well'><h2>Transaction {txn} {verdict} at {at}</h2>\

@@ -1,19 +1,28 @@
 //! The console: pages that are rendered here, for a browser.
 //!
 //!     overview  `/`: a verdict, graphs, nodes and shards. `/events` sends it anew once a second.
-//!     matrix    the overview's matrix of links
+//!     graphs, period, shards, matrix   the overview's graphs, their range of time, its shards and its links
+//!     timeline  the page of the cluster's events
 //!     queries   the pages that list system tables
 //!     commits   the page that follows a commit
-//!     visit     runs the SQL of both as the role that has logged in
-//!     html      escaping, tables and graphs
+//!     visit     runs the SQL of those two as the role that has logged in
+//!     table     tables that can be searched and sorted
+//!     view      the parameters of a URL
+//!     html      the frame of a page, and escaping
 //!
-//! The overview shows no keys, values or statements, and needs no majority.
+//! The overview and the events show no keys, values or statements, and need no majority.
 
 mod commits;
+mod graphs;
 mod html;
 mod matrix;
 mod overview;
+mod period;
 mod queries;
+mod shards;
+mod table;
+mod timeline;
+mod view;
 mod visit;
 
 use std::convert::Infallible;
@@ -22,11 +31,14 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
-use axum::http::header;
+use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse};
 use axum::routing::get;
 use axum::{Extension, Router};
+use isochrone_base::sync::lock;
 
+use self::period::Period;
+use self::view::View;
 pub(crate) use self::visit::Viewer;
 use self::visit::Visit;
 use crate::monitor::Monitor;
@@ -35,37 +47,62 @@ const REFRESH: Duration = Duration::from_secs(1);
 
 /// Is this the path of a page that runs SQL?
 pub(crate) fn runs_sql(path: &str) -> bool {
-    html::PAGES[1..].iter().any(|page| path.strip_prefix('/') == Some(page.0))
+    html::SQL_PAGES.iter().any(|page| path.strip_prefix('/') == Some(page.0))
 }
 
 pub(crate) fn routes(monitor: Arc<Monitor>) -> Router {
     let mut routes = Router::new();
-    for (path, _) in &html::PAGES[1..] {
+    for (path, _) in &html::SQL_PAGES {
         let handler = move |State(monitor): State<Arc<Monitor>>, Extension(viewer), RawQuery(parameters)| async move {
-            let visit = Visit { monitor: &monitor, viewer, parameters: parameters.unwrap_or_default() };
+            let visit = Visit { monitor: &monitor, viewer, view: View::new(parameters) };
             let (status, main) = visit.frame(match *path {
                 "commits" => commits::render(&visit).await,
                 _ => queries::render(&visit, path).await,
             });
-            (status, html::page(path, &main))
+            (status, html::page(path, &visit.view, &main))
         };
         routes = routes.route(&format!("/{path}"), get(handler));
     }
-    routes.route("/", get(page)).route("/events", get(events)).with_state(monitor)
+    let routes = routes.route("/", get(overview_page)).route("/timeline", get(timeline_page));
+    routes.route("/events", get(overview_stream)).with_state(monitor)
 }
 
-async fn page(State(monitor): State<Arc<Monitor>>) -> Html<String> {
-    html::page("", &overview::render(&monitor, REFRESH).await)
+fn bad_request(why: String) -> (StatusCode, String) {
+    (StatusCode::BAD_REQUEST, why + "\n")
 }
 
-async fn events(State(monitor): State<Arc<Monitor>>) -> impl IntoResponse {
-    let events = futures_util::stream::unfold(monitor, |monitor| async {
+async fn overview_page(State(monitor): State<Arc<Monitor>>, RawQuery(query): RawQuery) -> impl IntoResponse {
+    let view = View::new(query);
+    overview::render(&monitor, &view, REFRESH)
+        .await
+        .map(|main| html::page("", &view, &main))
+        .map_err(bad_request)
+}
+
+async fn timeline_page(State(monitor): State<Arc<Monitor>>, RawQuery(query): RawQuery) -> Html<String> {
+    let view = View::new(query);
+    let main = match monitor.readiness.node() {
+        Some(node) => {
+            // The copies can be ten seconds old. A peer that is slow to answer does not hold the page up.
+            let _late = tokio::time::timeout(REFRESH, node.cluster.copy_histories()).await;
+            timeline::render(&view, &lock(&node.cluster.history))
+        }
+        None => timeline::render(&view, &Default::default()),
+    };
+    html::page("timeline", &view, &main)
+}
+
+async fn overview_stream(
+    State(monitor): State<Arc<Monitor>>,
+    RawQuery(query): RawQuery,
+) -> impl IntoResponse {
+    let view = View::new(query);
+    Period::of(&view, 0).map_err(bad_request)?;
+    let events = futures_util::stream::unfold((monitor, view), |(monitor, view)| async {
         tokio::time::sleep(REFRESH).await;
-        let event = format!("data: {}\n\n", overview::render(&monitor, REFRESH).await);
-        Some((Ok::<_, Infallible>(event), monitor))
+        let event = format!("data: {}\n\n", overview::render(&monitor, &view, REFRESH).await.ok()?);
+        Some((Ok::<_, Infallible>(event), (monitor, view)))
     });
-    (
-        [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")],
-        Body::from_stream(events),
-    )
+    let headers = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-cache")];
+    Ok::<_, (StatusCode, String)>((headers, Body::from_stream(events)))
 }

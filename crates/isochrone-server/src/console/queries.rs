@@ -2,7 +2,7 @@
 
 use isochrone_types::Error;
 
-use super::html::{self, ROWS_MAX};
+use super::table::{FOLDED, SEARCHED_MAX, table};
 use super::visit::Visit;
 
 struct Query {
@@ -34,7 +34,7 @@ static QUERIES: [Query; 11] = [
                 "SELECT key || ' ' || round(value::numeric) || ' ms' FROM jsonb_each_text(waits)
                  ORDER BY value::numeric DESC LIMIT 1",
             ),
-            (html::FOLDED, "slowest_plan"),
+            (FOLDED, "slowest_plan"),
         ],
         from: "isochrone.pg_stat_statements AS s
                WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -187,7 +187,7 @@ pub(super) async fn render(visit: &Visit<'_>, path: &str) -> Result<String, Erro
         (
             query.title,
             headings,
-            format!("SELECT {} FROM {} LIMIT {}", list.join(", "), query.from, ROWS_MAX + 1),
+            format!("SELECT {} FROM {} LIMIT {}", list.join(", "), query.from, SEARCHED_MAX + 1),
         )
     }));
     if path == "jobs" {
@@ -202,7 +202,7 @@ pub(super) async fn render(visit: &Visit<'_>, path: &str) -> Result<String, Erro
                 main = format!("<h2>{title}</h2>There are none.")
             }
             Err(error) if !main.is_empty() && matches!(error.sqlstate.code(), "42501" | "0A000") => {}
-            rows => main += &html::table(title, &headings, rows?.into_iter()),
+            rows => main += &table(&visit.view, title, &headings, rows?),
         }
     }
     Ok(main)

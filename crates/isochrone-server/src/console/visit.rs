@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use isochrone_types::Error;
 
 use super::html::escape;
+use super::view::View;
 use crate::monitor::Monitor;
 use crate::server::DATABASE;
 
@@ -18,19 +19,12 @@ pub(crate) struct Viewer {
 pub(super) struct Visit<'a> {
     pub monitor: &'a Monitor,
     pub viewer: Viewer,
-    /// The query of the URL.
-    pub parameters: String,
+    pub view: View,
 }
 
 impl Visit<'_> {
-    pub fn parameter(&self, name: &str) -> Option<String> {
-        url::form_urlencoded::parse(self.parameters.as_bytes())
-            .find(|pair| pair.0 == name)
-            .map(|pair| pair.1.into())
-    }
-
     pub fn database(&self) -> String {
-        self.parameter("database").unwrap_or_else(|| DATABASE.to_owned())
+        self.view.get("database").unwrap_or(DATABASE).to_owned()
     }
 
     pub async fn rows(&self, sql: &str) -> Result<Vec<Vec<String>>, Error> {

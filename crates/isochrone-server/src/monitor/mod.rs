@@ -5,12 +5,14 @@
 //!     processor how much of its cores the process uses
 //!     problems  what of that needs attention, with remedies
 //!     metrics   the same facts for Prometheus
-//!     history   the last hours of this node, for graphs
+//!     history   samples for graphs, and the copies of other nodes' records
+//!     conditions  events for the beginning and the end of problems
 //!     grants    those that may reach further than was meant
 //!     doctor    the answer to `isochrone doctor`
 //!
 //! The cluster is surveyed only when somebody asks, and all who ask share a survey.
 
+mod conditions;
 mod doctor;
 mod facts;
 mod grants;
@@ -30,7 +32,7 @@ use isochrone_sql::session::Frontend;
 use metrics_exporter_prometheus::PrometheusHandle;
 
 pub(crate) use self::facts::ClusterFacts;
-pub(crate) use self::history::{History, POINT_EVERY, Point};
+pub(crate) use self::history::{COMPLETE_AFTER_SECONDS, now_s};
 pub(crate) use self::metrics::describe_counters;
 pub(crate) use self::problems::problems;
 use crate::readiness::Readiness;
@@ -51,7 +53,6 @@ pub(crate) struct Monitor {
     /// The last facts of the cluster, and when they were complete by the monotonic clock.
     last: Mutex<Option<(Arc<ClusterFacts>, Duration)>>,
     surveying: tokio::sync::Mutex<()>,
-    pub history: Mutex<History>,
 }
 
 impl Monitor {
@@ -62,18 +63,8 @@ impl Monitor {
         data_dir: PathBuf,
         memory_limit: u64,
     ) -> Arc<Monitor> {
-        let (database, last, surveying, history) = Default::default();
-        Arc::new(Monitor {
-            readiness,
-            security,
-            recorder,
-            data_dir,
-            memory_limit,
-            database,
-            last,
-            surveying,
-            history,
-        })
+        let (database, last, surveying) = Default::default();
+        Arc::new(Monitor { readiness, security, recorder, data_dir, memory_limit, database, last, surveying })
     }
 
     /// The node serves SQL from now on. Once.

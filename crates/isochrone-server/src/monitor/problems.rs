@@ -125,7 +125,7 @@ fn of_reports(reports: &[Report]) -> Vec<Problem> {
     all
 }
 
-fn of_pace(report: &Report, reports: &[Report]) -> Option<Problem> {
+pub(super) fn of_pace(report: &Report, reports: &[Report]) -> Option<Problem> {
     let Report { node, vitals, .. } = report;
     // The node's figure and the lower median of its peers', as far as they have one.
     let compare = |words: &str, figure: fn(&Vitals) -> Option<Duration>| {
@@ -171,7 +171,7 @@ const REVIVE: &str = "Start it, or repair its network.";
 const DISK_REMEDY: &str =
     "Enlarge the disk or add a node. Drop unread slots, purge dropped tables, and lower gc.ttlseconds.";
 
-fn of_node(node: &NodeFacts) -> Vec<Problem> {
+pub(super) fn of_node(node: &NodeFacts) -> Vec<Problem> {
     let (mut all, name) = (Vec::new(), node.id.map_or("this node".into(), |id| format!("node {id}")));
     if let Some(refusal) = &node.refusal {
         let (why, hint) = refusal.split_once('\n').unwrap_or((refusal, "Its log may say more."));

@@ -148,6 +148,30 @@ async fn links_and_vitals_are_shown_and_a_dead_node_is_no_faulty_link() {
 }
 
 #[tokio::test]
+async fn one_restarted_node_has_the_graphs_and_events_of_all() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.sql(1, "CREATE TABLE orders (k int PRIMARY KEY); CREATE VIEW recent AS TABLE orders").await;
+    nodes.sql(1, "ALTER TABLE orders SPLIT AT VALUES (5)").await;
+    nodes.shows(1, "/", &["</b> node 1<", "</b> node 2<", "</b> node 3<"]).await;
+    nodes.shows(2, "/?search=ORDERS", &[" rows match", "<td>orders<td>"]).await;
+    assert_eq!(http_get(nodes.addresses(1)[1], "/?range=forever").0, 400);
+
+    nodes.kill(3);
+    nodes.shows(1, "/", &["<tr class='dead'><td>3<td>dead for"]).await;
+    let events = ["Node 3 has started", "Node 3 does not answer."];
+    nodes.shows(1, "/timeline", &events).await;
+    let file = nodes.data(1).join("isochrone.history");
+    let saved = || String::from_utf8_lossy(&std::fs::read(&file).unwrap_or_default()).into_owned();
+    eventually(saved, |saved| saved.matches("Node 3 does not answer.").count() >= 2).await;
+
+    nodes.kill(2);
+    nodes.kill(1);
+    nodes.spawn(1);
+    nodes.shows(1, "/timeline", &events).await;
+    nodes.shows(1, "/", &["Clients are affected.", "</b> node 2<", "</b> node 3<"]).await;
+}
+
+#[tokio::test]
 async fn the_console_shows_who_blocks_whom_across_nodes() {
     let nodes = Nodes::start(2).await;
     nodes.sql(1, "CREATE TABLE t (k int PRIMARY KEY, v text); INSERT INTO t VALUES (1, '')").await;

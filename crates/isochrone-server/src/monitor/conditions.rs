@@ -1,0 +1,103 @@
+//! Records an event when a lasting condition begins or ends, such as the silence of a peer or a full disk.
+//! It looks only at what this node knows without asking.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use isochrone_env::os::tick;
+use isochrone_node::Node;
+use isochrone_node::history::Subject;
+
+use super::Monitor;
+use super::links::faulty_links;
+use super::problems::{of_node, of_pace};
+
+/// A condition counts once two looks in a row have found it.
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+
+/// For each condition, the sentence for its end, which identifies it, and the event of its beginning.
+type Conditions = BTreeMap<String, (Subject, String)>;
+
+#[derive(Default)]
+struct Watch {
+    seen_last: BTreeSet<String>,
+    /// Those whose beginning was recorded, and its subject.
+    begun: BTreeMap<String, Subject>,
+}
+
+impl Watch {
+    /// The events that follow from another look.
+    fn advance(&mut self, found: Conditions) -> Vec<(Subject, String)> {
+        let ended = self.begun.extract_if(.., |end, _| !found.contains_key(end));
+        let of_end = |subject| if subject == Subject::Problem { Subject::Recovery } else { subject };
+        let mut events = Vec::from_iter(ended.map(|(end, subject)| (of_end(subject), end)));
+        let seen_before = std::mem::replace(&mut self.seen_last, found.keys().cloned().collect());
+        for (end, beginning) in found {
+            if seen_before.contains(&end) && self.begun.insert(end, beginning.0).is_none() {
+                events.push(beginning);
+            }
+        }
+        events
+    }
+}
+
+impl Monitor {
+    /// Never ends.
+    pub(super) async fn watch_conditions(&self, node: &Node) {
+        let mut watch = Watch::default();
+        loop {
+            tick(LOOK_EVERY).await;
+            for (subject, text) in watch.advance(self.conditions(node)) {
+                node.cluster.record_event(subject, text);
+            }
+        }
+    }
+
+    fn conditions(&self, node: &Node) -> Conditions {
+        let (id, cluster, mut facts) = (node.id, &node.cluster, self.node_facts());
+        let (live, mut found) = (cluster.live(), Conditions::new());
+        let mut problem = |beginning, end| found.insert(end, (Subject::Problem, beginning));
+        let silent = Vec::from_iter(cluster.peers().into_keys().filter(|peer| !live.contains(peer)));
+        for peer in &silent {
+            problem(format!("Node {peer} does not answer."), format!("Node {peer} answers again."));
+        }
+        if !silent.is_empty() && cluster.shards_without_majority() > 0 {
+            problem(
+                "Some shards are unavailable, because most of their voters do not answer.".into(),
+                "Most voters of each shard answer again.".into(),
+            );
+        }
+        facts.reports.retain(|report| live.contains(&report.node));
+        let own = facts.reports.iter().find(|report| report.node == id);
+        for own in of_node(&facts).into_iter().chain(own.and_then(|own| of_pace(own, &facts.reports))) {
+            problem(own.what, format!("The problem {} of node {id} has ended.", own.alert));
+        }
+        for ((a, b), link) in faulty_links(&facts.reports) {
+            if [a, b].contains(&id) {
+                let end = format!("The link between nodes {a} and {b} is no longer reported as faulty.");
+                problem(link.describe((a, b)), end);
+            }
+        }
+        if cluster.liveness.draining() {
+            let beginning = (Subject::Node, format!("Node {id} is being drained."));
+            found.insert(format!("Node {id} takes clients and leaderships again."), beginning);
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_condition_is_recorded_and_only_once() {
+        let mut watch = Watch::default();
+        let events = [Some(1), None, Some(2), Some(3), Some(4), None, None].map(|figure| {
+            let found = figure.map(|n| ("over".to_owned(), (Subject::Problem, format!("slow by {n}"))));
+            watch.advance(found.into_iter().collect()).pop()
+        });
+        let (begins, ends) = ((Subject::Problem, "slow by 3".into()), (Subject::Recovery, "over".into()));
+        assert_eq!(events, [None, None, None, Some(begins), None, Some(ends), None]);
+    }
+}
