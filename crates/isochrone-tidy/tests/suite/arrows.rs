@@ -134,10 +134,10 @@ fn arrows_have_no_cycle() {
 }
 
 #[test]
-fn the_program_of_the_readme_is_an_example() {
+fn the_program_of_the_manual_is_an_example() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let readme = std::fs::read_to_string(here.join("../../README.md")).unwrap();
+    let page = std::fs::read_to_string(here.join("../../docs/guides/library.md")).unwrap();
     let example = std::fs::read_to_string(here.join("../isochrone/examples/hello.rs")).unwrap();
     let (_, program) = example.split_once("\n\n").unwrap();
-    assert!(readme.contains(&format!("```rust\n{program}```")), "README.md does not show examples/hello.rs");
+    assert!(page.contains(&format!("```rust\n{program}```")), "library.md does not show examples/hello.rs");
 }

@@ -63,6 +63,28 @@ fn relative_links_resolve() {
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
 }
 
+/// The book has only the pages that its contents list, and calls the page of a `README.md` otherwise.
+#[test]
+fn the_book_has_every_page_and_the_target_of_every_link() {
+    let book = root().join("docs").canonicalize().unwrap();
+    let contents = book.join("SUMMARY.md");
+    let listed = BTreeSet::from_iter(links(&read_to_string(&contents).unwrap()).iter().map(|l| book.join(l)));
+    let mut faults = Vec::new();
+    for page in files(&["md"]).iter().map(|file| file.canonicalize().unwrap()) {
+        if !page.starts_with(&book) || page == contents {
+            continue;
+        }
+        faults.extend((!listed.contains(&page)).then(|| format!("SUMMARY.md lacks {}", page.display())));
+        for link in links(&read_to_string(&page).unwrap()).iter().filter(|link| !link.starts_with('#')) {
+            let target = page.with_file_name(link.split('#').next().unwrap()).canonicalize();
+            if !target.is_ok_and(|to| to.starts_with(&book) && to.is_file() && !to.ends_with("README.md")) {
+                faults.push(format!("{}: the book lacks {link}", page.display()));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
 #[test]
 fn cited_paths_exist() {
     let mut missing = Vec::new();
