@@ -6,7 +6,7 @@ use isochrone_sql::session::Session;
 use isochrone_syntax::ast::Statement;
 use isochrone_syntax::print::separated;
 use isochrone_types::output::{OutputColumn, RowSink};
-use isochrone_types::{Datum, Error, text};
+use isochrone_types::{Datum, Error, SqlState, text};
 
 /// They take precedence over the defaults of the role and the database, whose owner may be somebody else.
 const SETTINGS: [(&str, &str); 7] = [
@@ -19,14 +19,21 @@ const SETTINGS: [(&str, &str); 7] = [
     ("compute_query_id", "off"),
 ];
 
-struct Rows(Vec<Vec<String>>);
+/// A larger result fails.
+const RESULT_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Default)]
+struct Rows {
+    rows: Vec<Vec<String>>,
+    bytes: usize,
+}
 
 /// The rows of a statement that bounds their number, as text. NULL is empty.
 pub(crate) async fn run(mut session: Session, sql: &str) -> Result<Vec<Vec<String>>, Error> {
-    let mut rows = Rows(Vec::new());
+    let mut rows = Rows::default();
     SETTINGS.into_iter().try_for_each(|(name, value)| session.set_initial(name, value))?;
     session.run_script(sql, &mut rows).await?;
-    Ok(rows.0)
+    Ok(rows.rows)
 }
 
 /// Runs statements as one script. They are printed, since the audit log and the views of sessions show text.
@@ -41,7 +48,15 @@ impl RowSink for Rows {
             None if !datum.is_null() => text::try_to_text(datum, &datum.natural_type(), &Default::default()),
             text => Ok(text.unwrap_or_default().to_owned()),
         };
-        self.0.push(row.iter().map(show).collect::<Result<_, _>>()?);
+        let row: Vec<String> = row.iter().map(show).collect::<Result<_, _>>()?;
+        self.bytes += row.iter().map(String::len).sum::<usize>();
+        if self.bytes > RESULT_BYTES_MAX {
+            return Err(Error::new(
+                SqlState::PROGRAM_LIMIT_EXCEEDED,
+                "the result is too large; query it in SQL",
+            ));
+        }
+        self.rows.push(row);
         Ok(())
     }
 
@@ -62,7 +77,7 @@ impl RowSink for Rows {
     }
 
     fn reset(&mut self) {
-        self.0.clear();
+        *self = Rows::default();
     }
 }
 

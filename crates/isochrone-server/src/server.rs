@@ -52,6 +52,9 @@ pub const DATABASE: &str = "isochrone";
 /// How long HTTP requests get to finish when the server drains, once the SQL clients are gone.
 const HTTP_DRAIN: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// How long a stop waits for the console's history to be saved.
+const HISTORY_SAVE_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// How long closing may take after storage has stopped, beyond the time that clients get.
 const FAILED_CLOSE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
@@ -277,8 +280,8 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
     let _opening_lanes =
         tokio::task::JoinSet::from_iter([open_lanes(opened.node().clone(), transport.clone())]);
     readiness.takes_part(opened.node().clone());
-    let history =
-        tokio::task::JoinSet::from_iter([monitor.clone().keep_history(opened.node().clone(), processors)]);
+    let history = monitor.clone().keep_history(opened.node().clone(), processors, stopped(stopping.clone()));
+    let mut history = tokio::task::JoinSet::from_iter([history]);
     let finding = tokio::spawn(addresses::keep(bootstrap.clone(), opened.node().cluster.clone()));
     let adopting = tokio::spawn({
         let bootstrap = bootstrap.clone();
@@ -434,7 +437,7 @@ async fn serve_until_stopped(config: ServerConfig) -> anyhow::Result<i32> {
         requiring_tls.abort();
         sequences.resign().await;
         node.cluster.give_all_away(LEADERS_DRAIN).await;
-        drop(history);
+        let _late = tokio::time::timeout(HISTORY_SAVE_MAX, history.join_next()).await;
         running.close().await?;
         transport.shutdown().await;
         served.context("serving SQL clients")?;

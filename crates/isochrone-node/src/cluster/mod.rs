@@ -669,7 +669,7 @@ impl Cluster {
             .map_err(|_| Error::TooLarge("out of node ids".into()))?;
         let node = NodeId(first + n);
         tracing::info!(%node, address, "a node joins");
-        self.record_event(Subject::Node, format!("Node {node} has joined from {address}."));
+        self.record_event(Subject::Node, format!("Node {node} is joining from {address}."));
         self.network.set_peer(node, &address);
         Ok(Membership {
             cluster: self.identity.cluster,

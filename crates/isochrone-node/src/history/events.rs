@@ -8,8 +8,6 @@ use super::read_time;
 pub(super) const EVENTS_MAX: usize = 250;
 /// A longer text is cut.
 const TEXT_BYTES_MAX: usize = 500;
-/// A clock that is further behind the last event has been set back.
-const STEP_BACK_US: u64 = 1_000_000;
 
 /// What an event is about. The order is part of the encoding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,7 +30,8 @@ impl Subject {
 /// Something that an operator may want to know of later.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Event {
-    /// When, in microseconds since 1970. No two events of a node have the same time.
+    pub(super) serial: u64,
+    /// When, by its node's clock, in microseconds since 1970.
     pub at_us: u64,
     /// What it is about.
     pub subject: Subject,
@@ -42,30 +41,23 @@ pub struct Event {
 
 impl Event {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.serial);
         put_u64(out, self.at_us);
         out.push(self.subject as u8);
         put_bytes(out, self.text.as_bytes());
     }
 
     pub(super) fn read(r: &mut Reader) -> Result<Event, DecodeError> {
-        let at_us = read_time(r, 1_000_000)?;
+        let (serial, at_us) = (r.u64()?, read_time(r, 1_000_000)?);
         let subject = *Subject::ALL.get(usize::from(r.u8()?)).ok_or(DecodeError::Invalid("subject"))?;
         let text = String::from_utf8(r.key()?).map_err(|_| DecodeError::Invalid("text of an event"))?;
-        Ok(Event { at_us, subject, text })
+        Ok(Event { serial, at_us, subject, text })
     }
 }
 
 pub(super) fn push(events: &mut Vec<Event>, mut event: Event) {
     event.text.truncate(event.text.floor_char_boundary(TEXT_BYTES_MAX));
     event.text.shrink_to_fit();
-    if let Some(last) = events.last().filter(|last| last.at_us < event.at_us + STEP_BACK_US) {
-        event.at_us = event.at_us.max(last.at_us + 1);
-    }
-    let mut next_us = event.at_us;
-    for earlier in events.iter_mut().rev() {
-        earlier.at_us = earlier.at_us.min(next_us.saturating_sub(1));
-        next_us = earlier.at_us;
-    }
     let mut alike = events.iter().enumerate().rev().filter(|(_, earlier)| earlier.subject == event.subject);
     if let Some((oldest, _)) = alike.nth(EVENTS_MAX - 1) {
         events.remove(oldest);

@@ -15,7 +15,7 @@ use isochrone_base::hash::fnv64;
 use isochrone_base::sync::lock;
 use isochrone_env::{Disk, OpenMode, read_file, replace_file};
 
-use super::{Cursor, History, Records};
+use super::{History, Records};
 
 const NAME: &str = "isochrone.history";
 const HEADER: &[u8] = b"isochrone history 1\n";
@@ -26,8 +26,8 @@ const REWRITE_BYTES_MIN: u64 = 256 << 10;
 pub struct HistoryFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// What the file has of each node.
-    saved: BTreeMap<NodeId, Cursor>,
+    /// The last serial number that the file has of each node.
+    saved: BTreeMap<NodeId, u64>,
     /// Its length. `None`: it is missing or damaged, and has to be written anew.
     bytes: Option<u64>,
     /// Its length when it was last written whole.
@@ -46,24 +46,19 @@ impl HistoryFile {
             tracing::warn!(path = %path.display(), %error, "the console's history was read only in part");
         }
         let whole_bytes = frames(&history, &BTreeMap::new()).len() as u64;
-        (HistoryFile { disk, path, saved: cursors(&history), bytes: bytes.ok(), whole_bytes }, history)
+        (HistoryFile { disk, path, saved: serials(&history), bytes: bytes.ok(), whole_bytes }, history)
     }
 
     /// Writes what the file lacks. The history is not locked while the disk is waited for.
     pub fn save(&mut self, history: &Mutex<History>) -> io::Result<()> {
         let history = lock(history);
-        let newest = cursors(&history);
+        let newest = serials(&history);
         if newest == self.saved {
             return Ok(());
         }
-        let has_stepped_back = self.saved.iter().any(|(node, saved)| {
-            newest
-                .get(node)
-                .is_some_and(|last| last.sample_s < saved.sample_s || last.event_us < saved.event_us)
-        });
         let bytes_max = (2 * self.whole_bytes).max(REWRITE_BYTES_MIN);
         // After a failed write, the end of the file is not known.
-        if let Some(end) = self.bytes.take().filter(|end| *end < bytes_max && !has_stepped_back) {
+        if let Some(end) = self.bytes.take().filter(|end| *end < bytes_max) {
             let more = frames(&history, &self.saved);
             drop(history);
             self.disk.open(&self.path, OpenMode::ReadWrite)?.write_all_at(&more, end)?;
@@ -80,19 +75,19 @@ impl HistoryFile {
     }
 }
 
-fn cursors(history: &History) -> BTreeMap<NodeId, Cursor> {
-    history.nodes.iter().map(|(node, records)| (*node, records.cursor(u64::MAX))).collect()
+fn serials(history: &History) -> BTreeMap<NodeId, u64> {
+    history.nodes.iter().map(|(node, records)| (*node, records.last)).collect()
 }
 
-/// A frame for each node that has records after its cursor.
-fn frames(history: &History, saved: &BTreeMap<NodeId, Cursor>) -> Vec<u8> {
+/// A frame for each node that has records after the saved ones.
+fn frames(history: &History, saved: &BTreeMap<NodeId, u64>) -> Vec<u8> {
     let mut out = Vec::new();
     for (node, records) in &history.nodes {
-        let more = records.after(saved.get(node).copied().unwrap_or_default(), u64::MAX);
-        if !more.is_empty() {
+        let saved = saved.get(node).copied().unwrap_or_default();
+        if records.last > saved {
             let mut body = Vec::new();
             put_u64(&mut body, node.0.into());
-            more.write(&mut body);
+            records.after(saved).write(&mut body);
             put_bytes(&mut out, &body);
             out.extend(fnv64(&body).to_be_bytes());
         }
@@ -111,7 +106,7 @@ fn replay(bytes: Vec<u8>, history: &mut History) -> Result<(), DecodeError> {
             return Err(DecodeError::Invalid("checksum"));
         }
         let mut frame = Reader::new(body);
-        history.add(NodeId(frame.u32()?), Records::read(&mut frame)?);
+        history.add(NodeId(frame.u32()?), &Records::read(&mut frame)?);
     }
     Ok(())
 }

@@ -8,8 +8,10 @@
 //!     file     the records of all nodes in the data directory
 //!
 //! Nothing depends on these records, so they are not synced, and a damaged one is dropped. They hold no keys,
-//! rows or statements. A node's own clock orders its records. If that is set back, the later samples are
-//! dropped and the later events are moved back.
+//! rows or statements.
+//!
+//! Each record has a serial number, which rises within its node, and a copy asks for those after the last that
+//! it has. Bounds count records. So a wrong clock misplaces its own records, but hides and erases no others.
 
 mod events;
 pub mod file;
@@ -23,10 +25,7 @@ use isochrone_base::NodeId;
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 
 pub use self::events::{Event, Subject};
-pub use self::samples::{Measure, SAMPLE_SECONDS, Sample, series};
-
-/// For how long the samples of a node are kept, and the records of one that is gone.
-pub const RETENTION_SECONDS: u64 = 14 * 86_400;
+pub use self::samples::{Measure, Point, SAMPLE_SECONDS, Sample, series};
 
 /// The records of all nodes.
 #[derive(Default, PartialEq, Debug)]
@@ -35,69 +34,65 @@ pub struct History {
     pub nodes: BTreeMap<NodeId, Records>,
 }
 
-/// Records of one node, each kind in the order of time.
+/// Records of one node.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct Records {
-    /// Its measurements.
+    /// Its measurements, in the order of their times.
     pub samples: Vec<Sample>,
-    /// What it has done or observed.
+    /// What it has done or observed, in the order of their serial numbers.
     pub events: Vec<Event>,
-}
-
-/// A position in the records of one node.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Cursor {
-    /// The end of a sample, in seconds since 1970.
-    pub sample_s: u64,
-    /// The time of an event, in microseconds since 1970.
-    pub event_us: u64,
+    /// The highest serial number that is known to have been used.
+    pub(crate) last: u64,
 }
 
 impl History {
-    /// Appends to the records of a node, and keeps them within their bounds.
-    pub fn add(&mut self, node: NodeId, more: Records) {
-        let records = self.nodes.entry(node).or_default();
-        more.samples.into_iter().for_each(|sample| samples::push(&mut records.samples, sample));
-        more.events.into_iter().for_each(|event| events::push(&mut records.events, event));
+    /// Records a sample of this node. `now_us` is its wall clock.
+    pub fn measure(&mut self, node: NodeId, now_us: u64, end_s: u64, values: [f32; Measure::ALL.len()]) {
+        let own = self.nodes.entry(node).or_default();
+        let sample =
+            Sample { serial: own.next_serial(now_us), end_s, seconds: SAMPLE_SECONDS as u32, values };
+        samples::insert(&mut own.samples, sample);
+        // The records of a node that is gone last as long as this node's own of the same time.
+        if let Some(oldest_s) = samples::horizon_s(&own.samples) {
+            self.nodes.retain(|_, records| records.samples.last().is_none_or(|last| last.end_s >= oldest_s));
+        }
     }
 
-    /// Drops the nodes that have recorded nothing for [`RETENTION_SECONDS`], except this one.
-    pub fn expire(&mut self, own: NodeId, now_s: u64) {
-        let oldest_s = now_s.saturating_sub(RETENTION_SECONDS);
-        self.nodes.retain(|node, records| {
-            let last = records.cursor(u64::MAX);
-            *node == own || last.sample_s.max(last.event_us / 1_000_000) >= oldest_s
-        });
+    /// Records an event of this node.
+    pub fn record(&mut self, node: NodeId, at_us: u64, subject: Subject, text: String) {
+        let own = self.nodes.entry(node).or_default();
+        let event = Event { serial: own.next_serial(at_us), at_us, subject, text };
+        events::push(&mut own.events, event);
+    }
+
+    /// Adds those records of a node that follow the ones that are here.
+    pub fn add(&mut self, node: NodeId, more: &Records) {
+        let known = self.nodes.entry(node).or_default();
+        let new = more.after(known.last);
+        known.last = known.last.max(new.last);
+        new.samples.into_iter().for_each(|sample| samples::insert(&mut known.samples, sample));
+        new.events.into_iter().for_each(|event| events::push(&mut known.events, event));
     }
 }
 
 impl Records {
-    /// The position of the last records that are not later than this time.
-    pub fn cursor(&self, until_us: u64) -> Cursor {
-        let mut ends = self.samples.iter().map(|sample| sample.end_s);
-        let mut times = self.events.iter().map(|event| event.at_us);
-        Cursor {
-            sample_s: ends.rfind(|end_s| *end_s <= until_us / 1_000_000).unwrap_or(0),
-            event_us: times.rfind(|at_us| *at_us <= until_us).unwrap_or(0),
-        }
+    /// It follows the clock where it can, so that it also rises after a loss of the file's end.
+    fn next_serial(&mut self, now_us: u64) -> u64 {
+        self.last = self.last.saturating_add(1).max(now_us);
+        self.last
     }
 
-    /// Those after the cursor that are not later than this time.
-    pub fn after(&self, cursor: Cursor, until_us: u64) -> Records {
-        let samples = &self.samples[self.samples.partition_point(|sample| sample.end_s <= cursor.sample_s)..];
-        let events = &self.events[self.events.partition_point(|event| event.at_us <= cursor.event_us)..];
+    /// Those with a higher serial number.
+    pub(crate) fn after(&self, serial: u64) -> Records {
         Records {
-            samples: samples.iter().take_while(|s| s.end_s <= until_us / 1_000_000).copied().collect(),
-            events: events.iter().take_while(|event| event.at_us <= until_us).cloned().collect(),
+            samples: self.samples.iter().filter(|sample| sample.serial > serial).copied().collect(),
+            events: self.events.iter().filter(|event| event.serial > serial).cloned().collect(),
+            last: self.last,
         }
-    }
-
-    /// Has it neither samples nor events?
-    pub fn is_empty(&self) -> bool {
-        self.samples.is_empty() && self.events.is_empty()
     }
 
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.last);
         put_u64(out, self.samples.len() as u64);
         self.samples.iter().for_each(|sample| sample.write(out));
         put_u64(out, self.events.len() as u64);
@@ -106,8 +101,9 @@ impl Records {
 
     pub(crate) fn read(r: &mut Reader) -> Result<Records, DecodeError> {
         Ok(Records {
-            samples: (0..r.count(3)?).map(|_| Sample::read(r)).collect::<Result<_, _>>()?,
-            events: (0..r.count(3)?).map(|_| Event::read(r)).collect::<Result<_, _>>()?,
+            last: r.u64()?,
+            samples: (0..r.count(4)?).map(|_| Sample::read(r)).collect::<Result<_, _>>()?,
+            events: (0..r.count(4)?).map(|_| Event::read(r)).collect::<Result<_, _>>()?,
         })
     }
 }

@@ -3,10 +3,11 @@
 
 use isochrone_base::codec::{DecodeError, Reader, put_u64};
 
-use super::{RETENTION_SECONDS, read_time};
+use super::read_time;
 
 /// The time that a new sample covers. All nodes end theirs at multiples of it.
 pub const SAMPLE_SECONDS: u64 = 10;
+pub(super) const RETENTION_SECONDS: u64 = 14 * 86_400;
 const MERGED_SECONDS: u64 = 300;
 const RECENT_MAX: usize = (6 * 3_600 / SAMPLE_SECONDS) as usize;
 const MERGED_MAX: usize = (RETENTION_SECONDS / MERGED_SECONDS) as usize;
@@ -65,6 +66,7 @@ impl Measure {
 /// The measurements of a period.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Sample {
+    pub(super) serial: u64,
     /// The end of the period, in seconds since 1970.
     pub end_s: u64,
     /// Its length, which is not zero.
@@ -79,13 +81,16 @@ impl Sample {
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        [self.end_s, self.seconds.into(), self.values.len() as u64].into_iter().for_each(|n| put_u64(out, n));
+        [self.serial, self.end_s, self.seconds.into(), self.values.len() as u64]
+            .into_iter()
+            .for_each(|n| put_u64(out, n));
         self.values.iter().for_each(|value| put_u64(out, value.to_bits().into()));
     }
 
     /// Measures that a later release has added are skipped.
     pub(super) fn read(r: &mut Reader) -> Result<Sample, DecodeError> {
-        let mut sample = Sample { end_s: read_time(r, 1)?, seconds: r.u32()?, values: Default::default() };
+        let (serial, end_s, seconds) = (r.u64()?, read_time(r, 1)?, r.u32()?);
+        let mut sample = Sample { serial, end_s, seconds, values: Default::default() };
         for position in 0..r.count(1)? {
             let value = f32::from_bits(r.u32()?);
             sample.values.get_mut(position).into_iter().for_each(|place| *place = value);
@@ -96,13 +101,17 @@ impl Sample {
     }
 }
 
-pub(super) fn push(samples: &mut Vec<Sample>, sample: Sample) {
-    samples.truncate(samples.partition_point(|earlier| earlier.end_s < sample.end_s));
-    samples.push(sample);
+/// It replaces a sample with the same end.
+pub(super) fn insert(samples: &mut Vec<Sample>, sample: Sample) {
+    match samples.binary_search_by_key(&sample.end_s, |other| other.end_s) {
+        Ok(position) => samples[position] = sample,
+        Err(position) => samples.insert(position, sample),
+    }
     if samples.len() <= SAMPLES_MAX {
         return;
     }
     let merge = |group: &[Sample]| Sample {
+        serial: group.iter().map(|sample| sample.serial).fold(0, u64::max),
         end_s: group[group.len() - 1].end_s,
         seconds: group.iter().map(|sample| sample.seconds).sum::<u32>().min(MERGED_SECONDS as u32),
         values: Measure::ALL.map(|measure| measure.merge(group)),
@@ -113,18 +122,33 @@ pub(super) fn push(samples: &mut Vec<Sample>, sample: Sample) {
     samples.splice(..old, merged[merged.len().saturating_sub(MERGED_MAX)..].iter().copied());
 }
 
-/// A value for each of so many periods of `step_s`, or `None` for one in which nothing was measured.
+/// Where the samples begin, once there are so many that the oldest may have been dropped.
+pub(super) fn horizon_s(samples: &[Sample]) -> Option<u64> {
+    (samples.len() >= RECENT_MAX + MERGED_MAX).then(|| samples[0].start_s())
+}
+
+/// One measure over a period.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub struct Point {
+    /// The mean of a rate, and otherwise the worst value.
+    pub value: f32,
+    /// How much of the period was measured, at least one second.
+    pub seconds: u64,
+}
+
+/// A point for each of so many periods of `step_s`, or `None` for one in which nothing was measured.
 pub fn series(
     samples: &[Sample],
     measure: Measure,
     from_s: u64,
     step_s: u64,
     periods: u64,
-) -> Vec<Option<f32>> {
+) -> Vec<Option<Point>> {
     let value = |start_s: u64| {
         let later = &samples[samples.partition_point(|sample| sample.end_s <= start_s)..];
         let within = later.iter().take_while(|sample| sample.start_s() < start_s + step_s).count();
-        (within > 0).then(|| measure.merge(&later[..within]))
+        let seconds = later[..within].iter().map(|sample| u64::from(sample.seconds)).sum::<u64>().min(step_s);
+        (within > 0).then(|| Point { value: measure.merge(&later[..within]), seconds })
     };
     (0..periods).map(|period| value(from_s + period * step_s)).collect()
 }

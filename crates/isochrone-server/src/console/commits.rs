@@ -4,23 +4,44 @@ use isochrone_base::Timestamp;
 use isochrone_syntax::moment;
 use isochrone_types::Error;
 
-use super::table::{Row, SEARCHED_MAX, table};
+use super::table::{Row, rows_wanted, table};
 use super::visit::Visit;
 
-/// How far back commits are looked for, until there is one.
-const WINDOWS: [&str; 4] = ["-1s", "-15s", "-5m", "-1h"];
+/// How far back commits are looked for.
+const AGE_SECONDS_MAX: u32 = 3_600;
+
+/// Some of the last commits. Windows go back in time until one has any, and begin small, because the global
+/// log gives each transaction whole.
+async fn recent_commits(visit: &Visit<'_>) -> Result<Vec<Vec<String>>, Error> {
+    let (mut until, mut age_s) = ("now".to_owned(), 1);
+    loop {
+        let sql = format!(
+            "SELECT txn, commit_ts, count(*), count(DISTINCT shard), string_agg(DISTINCT \"table\", ', ')
+             FROM isochrone.changes('-{age_s}s', '{until}', 5000) GROUP BY 1, 2 ORDER BY 2 DESC LIMIT 20"
+        );
+        let commits = visit.rows(&sql).await?;
+        if !commits.is_empty() || age_s == AGE_SECONDS_MAX {
+            return Ok(commits);
+        }
+        (until, age_s) = (format!("-{age_s}s"), (2 * age_s).min(AGE_SECONDS_MAX));
+    }
+}
 
 pub(super) async fn render(visit: &Visit<'_>) -> Result<String, Error> {
-    let mut recent = Vec::new();
-    for window in WINDOWS {
-        if recent.is_empty() {
-            let sql = format!(
-                "SELECT txn, commit_ts, count(*), count(DISTINCT shard), string_agg(DISTINCT \"table\", ', ')
-                 FROM isochrone.changes('{window}', 'now', 5000) GROUP BY 1, 2 ORDER BY 2 DESC LIMIT 20"
-            );
-            recent = visit.rows(&sql).await?;
-        }
-    }
+    commits(visit).await.map_err(|error| match error.sqlstate.code() {
+        "53200" | "57014" => Error::new(
+            error.sqlstate,
+            format!(
+                "a recent transaction may be too large for this page; use \"isochrone log\" ({})",
+                error.message
+            ),
+        ),
+        _ => error,
+    })
+}
+
+async fn commits(visit: &Visit<'_>) -> Result<String, Error> {
+    let recent = recent_commits(visit).await?;
     let newest = recent.first().map(|row| (&*row[0], &*row[1]));
     let Some((txn, at)) = visit.view.get("txn").zip(visit.view.get("at")).or(newest) else {
         return Ok("<h2>Commits</h2>No row has changed in the last hour.".to_owned());
@@ -39,6 +60,7 @@ pub(super) async fn render(visit: &Visit<'_>) -> Result<String, Error> {
 }
 
 async fn journey(visit: &Visit<'_>, txn: &str, at: Timestamp) -> Result<String, Error> {
+    let limit = rows_wanted(&visit.view);
     let entries = format!(
         "WITH r AS MATERIALIZED (SELECT * FROM isochrone.replicas)
          SELECT shard, log_index, term, kind,
@@ -49,11 +71,11 @@ async fn journey(visit: &Visit<'_>, txn: &str, at: Timestamp) -> Result<String, 
                 (SELECT string_agg(node::text, ', ' ORDER BY node) FROM r
                  WHERE r.shard = w.shard AND applied >= log_index),
                 file || ' at ' || \"offset\"
-         FROM isochrone.wal w WHERE left(txn, 16) = '{txn}' ORDER BY file, \"offset\" LIMIT {SEARCHED_MAX} + 1"
+         FROM isochrone.wal w WHERE left(txn, 16) = '{txn}' ORDER BY file, \"offset\" LIMIT {limit}"
     );
     let changes = format!(
         "SELECT seq, shard, op, \"table\", key::text FROM isochrone.changes('{}', '{at}')
-         WHERE txn = '{txn}' LIMIT {SEARCHED_MAX} + 1",
+         WHERE txn = '{txn}' LIMIT {limit}",
         at.prev()
     );
     let (entries, changes) = (visit.rows(&entries).await?, visit.rows(&changes).await?);

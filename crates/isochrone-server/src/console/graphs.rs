@@ -1,10 +1,12 @@
-//! The graphs of the overview, drawn from this node's copy of the history of all nodes.
+//! The graphs of the overview, drawn from this node's copy of the history of all nodes. The parameter `node`
+//! shows one node alone.
 
 use isochrone_base::NodeId;
-use isochrone_node::history::{History, Measure, Subject, series};
+use isochrone_node::history::{Event, History, Measure, Point, Subject, series};
 
 use super::html::{escape, part};
 use super::period::Period;
+use super::timeline;
 use super::view::View;
 
 /// Nodes that get a line each, and colours in the style sheet. Of more, only the figure of all is drawn.
@@ -17,7 +19,7 @@ const RIGHT: f32 = 274.0;
 const TOP: f32 = 10.0;
 const BOTTOM: f32 = 110.0;
 
-type Series = Vec<Option<f32>>;
+type Line = Vec<Option<f32>>;
 /// The units of a measure in ascending order, each with its size.
 type Units = &'static [(f32, &'static str)];
 
@@ -54,23 +56,34 @@ pub(super) fn render(view: &View, period: &Period, history: &History) -> String 
         series(complete, measure, period.from_s, period.step_s(), period.points())
     };
     let has_samples = |node: &&NodeId| of_node(node, Measure::Commits).iter().any(Option::is_some);
-    let nodes = Vec::from_iter(history.nodes.keys().filter(has_samples));
+    let known = Vec::from_iter(history.nodes.keys().filter(has_samples));
+    let is_chosen = |node: &&NodeId| view.get("node").is_none_or(|chosen| chosen == node.to_string());
+    let nodes = Vec::from_iter(known.iter().copied().filter(is_chosen));
+    let entry = |node: &&NodeId| {
+        let colour = nodes.iter().position(|drawn| drawn == node).filter(|_| nodes.len() <= LINES_MAX);
+        let line = colour.map_or(String::new(), |colour| format!("<b class='c{colour}'>━</b> "));
+        format!("<a href='{}'>{line}node {node}</a> ", view.with("node", &node.to_string()))
+    };
+    let all = match nodes.len() {
+        _ if view.get("node").is_some() => format!("<a href='{}'>all nodes</a> ", view.with("node", "")),
+        ..=1 => String::new(),
+        2..=LINES_MAX => "<span>━ sum</span> ".into(),
+        _ => "<span>━ the sum or the worst of all nodes</span> ".into(),
+    };
+    let head = format!(
+        "{}<p class='legend'>{all}{}</p>",
+        period.heading(view),
+        String::from_iter(known.iter().map(entry))
+    );
     if nodes.is_empty() {
-        return part("graphs", &(period.heading(view) + "There are no measurements of this period."));
+        return part("graphs", &(head + "There are no measurements of this period."));
     }
     let background = time_axis(period) + &marks(period, history);
     let graphs = GRAPHS.map(|(title, measure, units, overall)| {
-        let lines = Vec::from_iter(nodes.iter().map(|node| of_node(node, measure)));
-        graph(title, units, overall, lines, &background)
+        let series = Vec::from_iter(nodes.iter().map(|node| of_node(node, measure)));
+        graph(title, units, overall, &series, &background)
     });
-    let entry = |(colour, node)| format!("<span><b class='c{colour}'>━</b> node {node}</span>");
-    let legend = match nodes.len() {
-        1 => entry((0, nodes[0])),
-        2..=LINES_MAX => "<span>━ sum</span>".to_owned() + &String::from_iter((0..).zip(nodes).map(entry)),
-        many => format!("<span>━ the sum or the worst of {many} nodes</span>"),
-    };
-    let (heading, graphs) = (period.heading(view), graphs.concat());
-    part("graphs", &format!("{heading}<p class='legend'>{legend}</p><div class='graphs'>{graphs}</div>"))
+    part("graphs", &format!("{head}<div class='graphs'>{}</div>", graphs.concat()))
 }
 
 fn x_of(fraction: f32) -> f32 {
@@ -92,26 +105,45 @@ fn time_axis(period: &Period) -> String {
 
 /// A dashed line where a problem has begun.
 fn marks(period: &Period, history: &History) -> String {
-    let mut problems = Vec::from_iter(history.nodes.values().flat_map(|records| &records.events));
     let shown = period.from_s..period.until_s();
-    problems.retain(|event| event.subject == Subject::Problem && shown.contains(&(event.at_us / 1_000_000)));
-    problems.sort_by_key(|event| std::cmp::Reverse(event.at_us));
-    problems.dedup_by(|a, b| a.text == b.text && b.at_us - a.at_us < period.step_s() * 1_000_000);
-    String::from_iter(problems.into_iter().take(MARKS_MAX).map(|event| {
+    let is_wanted =
+        |event: &Event| event.subject == Subject::Problem && shown.contains(&(event.at_us / 1_000_000));
+    String::from_iter(timeline::entries(history, is_wanted).iter().rev().take(MARKS_MAX).map(|(event, _)| {
         let (x, text) = (x_of(period.fraction(event.at_us / 1_000_000)), escape(&event.text));
         format!("<line class='event' x1='{x:.1}' x2='{x:.1}' y1='{TOP}' y2='{BOTTOM}'><title>{text}</title></line>")
     }))
 }
 
-/// There is at least one line, and all have the same length.
-fn graph(title: &str, units: Units, overall: Overall, lines: Vec<Series>, background: &str) -> String {
-    let (combine, word): (fn(f32, f32) -> f32, _) = match overall {
-        Overall::Sum => (|a, b| a + b, ""),
-        Overall::Highest => (f32::max, "highest "),
-        Overall::Lowest => (f32::min, "lowest "),
+impl Overall {
+    /// In a sum, a node counts only for the part of the period in which it ran.
+    fn of(self, points: impl Iterator<Item = Point> + Clone) -> Option<f32> {
+        let seconds = points.clone().map(|point| point.seconds).max()? as f32;
+        match self {
+            Overall::Sum => Some(points.map(|point| point.value * (point.seconds as f32 / seconds)).sum()),
+            Overall::Highest => points.map(|point| point.value).reduce(f32::max),
+            Overall::Lowest => points.map(|point| point.value).reduce(f32::min),
+        }
+    }
+}
+
+/// There is at least one series, and all have the same length.
+fn graph(
+    title: &str,
+    units: Units,
+    overall: Overall,
+    series: &[Vec<Option<Point>>],
+    background: &str,
+) -> String {
+    let word = match overall {
+        Overall::Sum => "",
+        Overall::Highest => "highest ",
+        Overall::Lowest => "lowest ",
     };
-    let at = |point: usize| lines.iter().filter_map(|line| line[point]).reduce(combine);
-    let all = Vec::from_iter((0..lines[0].len()).map(at));
+    let all =
+        Line::from_iter((0..series[0].len()).map(|at| overall.of(series.iter().filter_map(|of| of[at]))));
+    let values =
+        |points: &Vec<Option<Point>>| Line::from_iter(points.iter().map(|point| Some((*point)?.value)));
+    let lines = Vec::from_iter(series.iter().map(values));
     let mut drawn = Vec::new();
     if lines.len() <= LINES_MAX {
         drawn.extend(lines.iter().enumerate().map(|(colour, line)| (format!("c{colour}"), line)));
@@ -174,7 +206,7 @@ fn number(value: f32) -> String {
 }
 
 /// The line is interrupted where nothing was measured. A lone point is a dot.
-fn path(line: &Series, top: f32) -> String {
+fn path(line: &Line, top: f32) -> String {
     let mut path = String::new();
     for (point, value) in line.iter().enumerate() {
         let Some(value) = value else { continue };
@@ -189,8 +221,6 @@ fn path(line: &Series, top: f32) -> String {
 
 #[cfg(test)]
 mod tests {
-    use isochrone_node::history::{Records, Sample};
-
     use super::*;
 
     #[test]
@@ -210,13 +240,19 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_died_early_adds_little_to_a_sum() {
+        let points =
+            [(148.0, 100), (148.0, 100), (100.0, 4)].map(|(value, seconds)| Point { value, seconds });
+        assert_eq!(Overall::Sum.of(points.into_iter()), Some(300.0));
+    }
+
+    #[test]
     fn a_large_cluster_has_one_line_in_each_graph() {
         let view = View::new(None);
         let page = |nodes: u32| {
             let mut history = History::default();
             for node in 1..=nodes {
-                let samples = vec![Sample { end_s: 1_000, seconds: 10, values: [2.0; 8] }];
-                history.add(NodeId(node), Records { samples, events: Vec::new() });
+                history.measure(NodeId(node), 1, 1_000, [2.0; 8]);
             }
             render(&view, &Period::of(&view, 1_005).unwrap(), &history)
         };

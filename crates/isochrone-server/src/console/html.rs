@@ -36,7 +36,7 @@ pub(super) fn page(path: &str, view: &View, main: &str) -> Html<String> {
     ))
 }
 
-/// A part of a page. A link can lead to it, and a live page replaces it only when it has changed.
+/// A part of a page, to which a link can lead.
 pub(super) fn part(id: &str, content: &str) -> String {
     if content.is_empty() { String::new() } else { format!("<div id='{id}' class='part'>{content}</div>") }
 }

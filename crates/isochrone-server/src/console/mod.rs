@@ -32,10 +32,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
-use axum::response::{Html, IntoResponse};
+use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Router};
 use isochrone_base::sync::lock;
+use isochrone_node::blocking;
 
 use self::period::Period;
 use self::view::View;
@@ -72,31 +73,32 @@ fn bad_request(why: String) -> (StatusCode, String) {
 }
 
 async fn overview_page(State(monitor): State<Arc<Monitor>>, RawQuery(query): RawQuery) -> impl IntoResponse {
-    let view = View::new(query);
+    let view = Arc::new(View::new(query));
     overview::render(&monitor, &view, REFRESH)
         .await
         .map(|main| html::page("", &view, &main))
         .map_err(bad_request)
 }
 
-async fn timeline_page(State(monitor): State<Arc<Monitor>>, RawQuery(query): RawQuery) -> Html<String> {
-    let view = View::new(query);
-    let main = match monitor.readiness.node() {
-        Some(node) => {
-            // The copies can be ten seconds old. A peer that is slow to answer does not hold the page up.
-            let _late = tokio::time::timeout(REFRESH, node.cluster.copy_histories()).await;
-            timeline::render(&view, &lock(&node.cluster.history))
-        }
-        None => timeline::render(&view, &Default::default()),
-    };
-    html::page("timeline", &view, &main)
+async fn timeline_page(State(monitor): State<Arc<Monitor>>, RawQuery(query): RawQuery) -> impl IntoResponse {
+    let cluster = monitor.readiness.node().map(|node| node.cluster.clone());
+    if let Some(cluster) = &cluster {
+        // The copies can be ten seconds old. A peer that is slow to answer does not hold the page up.
+        let _late = tokio::time::timeout(REFRESH, cluster.copy_histories()).await;
+    }
+    let page = blocking(move || {
+        let entries = cluster.map(|cluster| timeline::entries(&lock(&cluster.history), |_| true));
+        let view = View::new(query);
+        html::page("timeline", &view, &timeline::render(&view, entries.unwrap_or_default()))
+    });
+    page.await.map_err(|why| (StatusCode::INTERNAL_SERVER_ERROR, why))
 }
 
 async fn overview_stream(
     State(monitor): State<Arc<Monitor>>,
     RawQuery(query): RawQuery,
 ) -> impl IntoResponse {
-    let view = View::new(query);
+    let view = Arc::new(View::new(query));
     Period::of(&view, 0).map_err(bad_request)?;
     let events = futures_util::stream::unfold((monitor, view), |(monitor, view)| async {
         tokio::time::sleep(REFRESH).await;

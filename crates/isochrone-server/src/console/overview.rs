@@ -1,9 +1,11 @@
 //! The first page of the console: what is wrong, the graphs, and where the shards are.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use isochrone_api::doctor::Problem;
 use isochrone_base::sync::lock;
+use isochrone_node::blocking;
 use isochrone_node::cluster::mesh::{Pace, Report};
 use isochrone_placement::{Intent, Status};
 
@@ -21,23 +23,32 @@ use crate::units::{bytes, count, time};
 const PROBLEMS_MAX: usize = 10;
 
 /// With facts of the cluster that are at most this old. It fails only if the view names no period.
-pub(super) async fn render(monitor: &Monitor, view: &View, age_max: Duration) -> Result<String, String> {
-    let cluster = monitor.cluster_facts(age_max).await;
+pub(super) async fn render(
+    monitor: &Arc<Monitor>,
+    view: &Arc<View>,
+    age_max: Duration,
+) -> Result<String, String> {
+    let (cluster, monitor, view) = (monitor.cluster_facts(age_max).await, monitor.clone(), view.clone());
+    // A large cluster takes milliseconds to draw, and this thread also renews leases.
+    blocking(move || draw(&monitor, &view, cluster.as_deref())).await?
+}
+
+fn draw(monitor: &Monitor, view: &View, cluster: Option<&ClusterFacts>) -> Result<String, String> {
     let facts = monitor.node_facts();
-    let verdict = verdict(&problems(&facts, cluster.as_deref()));
+    let verdict = verdict(&problems(&facts, cluster));
     let Some((cluster, node)) = cluster.zip(monitor.readiness.node()) else { return Ok(verdict) };
-    let graphs = graphs::render(view, &Period::of(view, now_s(node))?, &lock(&node.cluster.history));
-    let status = &cluster.status;
+    let (period, status) = (Period::of(view, now_s(node))?, &cluster.status);
     let reports = facts.live_reports(status);
     let catalog = monitor.database().map(|database| database.catalog().current());
     let contents = Contents::of(catalog.as_deref());
     let (nodes, tables) = (nodes(view, status, &reports), shards::tables(view, status, &contents));
     if view.get("search").is_some() {
-        return Ok([verdict, figures(&cluster), nodes, tables].concat());
+        return Ok([verdict, figures(cluster), nodes, tables].concat());
     }
+    let graphs = graphs::render(view, &period, &lock(&node.cluster.history));
     let replicas = shards::replicas(status, &contents);
     let links = part("links", &matrix::render(status.members().collect(), &reports));
-    Ok([verdict, figures(&cluster), graphs, nodes, replicas, links, tables].concat())
+    Ok([verdict, figures(cluster), graphs, nodes, replicas, links, tables].concat())
 }
 
 fn verdict(problems: &[Problem]) -> String {

@@ -121,7 +121,7 @@ mod tests {
         let labels = |query| Vec::from_iter(period(query).unwrap().labels().map(|(_, label)| label));
         assert_eq!(labels(""), ["20:24", "20:26", "20:28", "20:30", "20:32", "20:34"]);
         assert_eq!(labels("range=1h&until=1799177600"), ["18:45", "19:00", "19:15", "19:30"]);
-        assert_eq!(labels("range=7d"), ["12-30", "01-01", "01-03", "01-05"]);
+        assert_eq!(labels("range=7d"), ["12-31", "01-02", "01-04"]);
     }
 
     #[test]

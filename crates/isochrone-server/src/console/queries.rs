@@ -2,7 +2,7 @@
 
 use isochrone_types::Error;
 
-use super::table::{FOLDED, SEARCHED_MAX, table};
+use super::table::{FOLDED, rows_wanted, table};
 use super::visit::Visit;
 
 struct Query {
@@ -187,7 +187,7 @@ pub(super) async fn render(visit: &Visit<'_>, path: &str) -> Result<String, Erro
         (
             query.title,
             headings,
-            format!("SELECT {} FROM {} LIMIT {}", list.join(", "), query.from, SEARCHED_MAX + 1),
+            format!("SELECT {} FROM {} LIMIT {}", list.join(", "), query.from, rows_wanted(&visit.view)),
         )
     }));
     if path == "jobs" {

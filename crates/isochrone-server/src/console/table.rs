@@ -11,7 +11,9 @@ use super::view::View;
 /// Rows that are shown. The title says so if there are more.
 pub(super) const ROWS_MAX: usize = 200;
 /// Rows that are searched and sorted.
-pub(super) const SEARCHED_MAX: usize = 20_000;
+const SEARCHED_MAX: usize = 20_000;
+/// Further words of a search are ignored.
+const WORDS_MAX: usize = 8;
 /// The heading of a column whose cells have several lines, and open on a click.
 pub(super) const FOLDED: &str = "plan";
 /// A longer list of names is cut after the search.
@@ -34,6 +36,11 @@ impl<C: IntoIterator<Item = String>> From<C> for Row {
     }
 }
 
+/// How many rows a table of this view needs. The last one only shows that there are more.
+pub(super) fn rows_wanted(view: &View) -> usize {
+    1 + if view.get("search").or(view.get("sort")).is_some() { SEARCHED_MAX } else { ROWS_MAX }
+}
+
 /// Nothing without rows. Cells are plain text.
 pub(super) fn table(
     view: &View,
@@ -41,33 +48,36 @@ pub(super) fn table(
     columns: &[&str],
     rows: impl IntoIterator<Item = impl Into<Row>>,
 ) -> String {
-    render(view, title, columns, rows.into_iter().take(SEARCHED_MAX + 1).map(Into::into).collect())
+    render(view, title, columns, rows.into_iter().take(rows_wanted(view)).map(Into::into).collect())
 }
 
 fn render(view: &View, title: &str, columns: &[&str], mut rows: Vec<Row>) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    let all = match rows.len() > SEARCHED_MAX {
-        true => format!("the first {SEARCHED_MAX}"),
+    let all = match rows.len() == rows_wanted(view) {
+        true => format!("the first {}", rows.len() - 1),
         false => rows.len().to_string(),
     };
-    rows.truncate(SEARCHED_MAX);
+    let has_more = rows.len() > ROWS_MAX;
+    rows.truncate(rows_wanted(view) - 1);
     let search = view.get("search").unwrap_or_default().to_lowercase();
-    let words = Vec::from_iter(search.split_whitespace());
+    let words = Vec::from_iter(search.split_whitespace().take(WORDS_MAX));
     rows.retain(|row| {
-        words.iter().all(|word| row.cells.iter().any(|cell| cell.to_lowercase().contains(word)))
+        let text = row.cells.join("\n").to_lowercase();
+        words.iter().all(|word| text.contains(word))
     });
     let sort = view.get("sort").unwrap_or_default();
     let (sorted, is_descending) = sort.strip_prefix('-').map_or((sort, false), |column| (column, true));
     if let Some(column) = columns.iter().position(|heading| *heading == sorted) {
         rows.sort_by_cached_key(|row| Key::of(&row.cells[column], is_descending));
     }
-    let note = match (!words.is_empty(), rows.len() > ROWS_MAX) {
-        (false, false) => String::new(),
-        (false, true) => format!("{ROWS_MAX} of {all} rows are shown"),
-        (true, false) => format!("{} of {all} rows match", rows.len()),
-        (true, true) => format!("{} of {all} rows match, and {ROWS_MAX} are shown", rows.len()),
+    let note = match (words.is_empty(), rows.len().cmp(&ROWS_MAX)) {
+        (true, _) if !has_more => String::new(),
+        (true, Ordering::Greater) => format!("{ROWS_MAX} of {all} rows are shown"),
+        (true, _) => format!("{all} rows are shown; search or sort to find the others"),
+        (false, Ordering::Greater) => format!("{} of {all} rows match, and {ROWS_MAX} are shown", rows.len()),
+        (false, _) => format!("{} of {all} rows match", rows.len()),
     };
     let id = title.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let heading = |name: &&str| {
@@ -78,7 +88,7 @@ fn render(view: &View, title: &str, columns: &[&str], mut rows: Vec<Row>) -> Str
         };
         format!("<th{state}><a href='{}#{id}'>{}</a>", view.with("sort", &next), escape(name))
     };
-    let head = String::from_iter(columns.iter().map(heading));
+    let head = String::from_iter(columns.iter().filter(|_| !rows.is_empty()).map(heading));
     let body = String::from_iter(rows.iter().take(ROWS_MAX).map(|row| row.render(columns, &words)));
     part(&id, &format!("<h2>{title} <small>{note}</small></h2><table><tr>{head}{body}</table>"))
 }
@@ -105,7 +115,10 @@ impl Row {
 /// The first few of the names on these lines, those with a searched word before the others.
 pub(super) fn names(lines: &str, searched: &[&str]) -> String {
     let mut names = Vec::from_iter(lines.lines());
-    names.sort_by_cached_key(|name| !searched.iter().any(|word| name.to_lowercase().contains(word)));
+    names.sort_by_cached_key(|name| {
+        let name = name.to_lowercase();
+        !searched.iter().any(|word| name.contains(word))
+    });
     match names.len().saturating_sub(NAMES_MAX) {
         0 => names.join(", "),
         more => format!("{} and {more} more", names[..NAMES_MAX].join(", ")),

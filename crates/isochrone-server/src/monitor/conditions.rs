@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use isochrone_api::doctor::NODE_NOT_SERVING;
+use isochrone_base::NodeId;
 use isochrone_env::os::tick;
 use isochrone_node::Node;
 use isochrone_node::history::Subject;
@@ -47,19 +49,22 @@ impl Monitor {
         let mut watch = Watch::default();
         loop {
             tick(LOOK_EVERY).await;
-            for (subject, text) in watch.advance(self.conditions(node)) {
+            let peers = node.cluster.network.peers().into_iter().map(|peer| peer.node);
+            let (removed, members): (Vec<_>, Vec<_>) = peers.partition(|peer| node.cluster.is_fenced(*peer));
+            removed.into_iter().for_each(|peer| _ = watch.begun.remove(&end_of_silence(peer)));
+            for (subject, text) in watch.advance(self.conditions(node, members)) {
                 node.cluster.record_event(subject, text);
             }
         }
     }
 
-    fn conditions(&self, node: &Node) -> Conditions {
+    fn conditions(&self, node: &Node, peers: Vec<NodeId>) -> Conditions {
         let (id, cluster, mut facts) = (node.id, &node.cluster, self.node_facts());
         let (live, mut found) = (cluster.live(), Conditions::new());
         let mut problem = |beginning, end| found.insert(end, (Subject::Problem, beginning));
-        let silent = Vec::from_iter(cluster.peers().into_keys().filter(|peer| !live.contains(peer)));
+        let silent = Vec::from_iter(peers.into_iter().filter(|peer| !live.contains(peer)));
         for peer in &silent {
-            problem(format!("Node {peer} does not answer."), format!("Node {peer} answers again."));
+            problem(format!("Node {peer} does not answer."), end_of_silence(*peer));
         }
         if !silent.is_empty() && cluster.shards_without_majority() > 0 {
             problem(
@@ -70,7 +75,7 @@ impl Monitor {
         facts.reports.retain(|report| live.contains(&report.node));
         let own = facts.reports.iter().find(|report| report.node == id);
         for own in of_node(&facts).into_iter().chain(own.and_then(|own| of_pace(own, &facts.reports))) {
-            problem(own.what, format!("The problem {} of node {id} has ended.", own.alert));
+            problem(own.what, end_of_problem(&own.alert, id));
         }
         for ((a, b), link) in faulty_links(&facts.reports) {
             if [a, b].contains(&id) {
@@ -83,6 +88,24 @@ impl Monitor {
             found.insert(format!("Node {id} takes clients and leaderships again."), beginning);
         }
         found
+    }
+}
+
+fn end_of_silence(peer: NodeId) -> String {
+    format!("Node {peer} answers again.")
+}
+
+fn end_of_problem(alert: &str, id: NodeId) -> String {
+    match alert {
+        NODE_NOT_SERVING => format!("Node {id} serves clients again."),
+        "IsochroneDiskFilling" => format!("The disk of node {id} has room again."),
+        "IsochroneMemoryHigh" => format!("Node {id} has memory to spare again."),
+        "IsochroneClockOffset" => format!("The clock of node {id} agrees with the others again."),
+        "IsochroneCertificateExpiring" => format!("The certificates of node {id} were renewed."),
+        "IsochroneCompactionBehind" => format!("Compaction has caught up on node {id}."),
+        "IsochroneSlowDisk" => format!("The disk of node {id} is no longer slow."),
+        "IsochroneSlowNode" => format!("Node {id} is no longer slow."),
+        other => format!("The alert {other} of node {id} has ended."),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the history for the console: measures this node, copies the records of the others, and saves all of
 //! them. A sample asks no other node and reads no row.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join4;
@@ -11,7 +11,7 @@ use isochrone_base::version;
 use isochrone_env::memory::ThisProcess;
 use isochrone_env::os::tick;
 use isochrone_node::history::file::HistoryFile;
-use isochrone_node::history::{Measure, Records, SAMPLE_SECONDS, Sample, Subject};
+use isochrone_node::history::{Measure, SAMPLE_SECONDS, Subject};
 use isochrone_node::{Node, blocking};
 use isochrone_sched::Latencies;
 
@@ -41,18 +41,39 @@ async fn next_period(node: &Node, delay_s: u64) -> u64 {
 }
 
 impl Monitor {
-    /// Never ends. It also gives the mesh the use of these cores.
-    pub async fn keep_history(self: Arc<Monitor>, node: Arc<Node>, cores: usize) {
+    /// Ends after `stop`, when the history is saved. It also gives the mesh the use of these cores.
+    pub async fn keep_history(
+        self: Arc<Monitor>,
+        node: Arc<Node>,
+        cores: usize,
+        stop: impl Future<Output = ()>,
+    ) {
         let (disk, dir) = (node.env.disk.clone(), self.data_dir.clone());
         let Ok((file, stored)) = blocking(move || HistoryFile::open(disk, &dir)).await else { return };
         {
             let mut history = lock(&node.cluster.history);
             let newer = std::mem::replace(&mut *history, stored);
-            newer.nodes.into_iter().for_each(|(of, records)| history.add(of, records));
+            newer.nodes.iter().for_each(|(of, records)| history.add(*of, records));
         }
         let started = format!("Node {} has started, with Isochrone {}.", node.id, env!("CARGO_PKG_VERSION"));
         node.cluster.record_event(Subject::Node, started);
-        join4(self.sample(&node, cores), self.watch_conditions(&node), copy(&node), save(&node, file)).await;
+        let file = Arc::new(Mutex::new(file));
+        let saving = async {
+            loop {
+                tick(SAVE_EVERY).await;
+                if let Err(error) = save(&node, &file).await {
+                    tracing::warn!(error, "the console's history was not saved; this is tried again");
+                    tokio::time::sleep(SAVE_RETRY_AFTER).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = stop => {}
+            _ = join4(self.sample(&node, cores), self.watch_conditions(&node), copy(&node), saving) => {}
+        }
+        node.cluster.record_event(Subject::Node, format!("Node {} is stopping.", node.id));
+        let _dispensable = save(&node, &file).await;
     }
 
     async fn sample(&self, node: &Node, cores: usize) {
@@ -79,10 +100,7 @@ impl Monitor {
                 Measure::SyncUs => node.cluster.mesh.vitals().sync.unwrap_or_default().as_micros() as f32,
                 Measure::Leaders => node.cluster.news().leaders as f32,
             });
-            let samples = vec![Sample { end_s, seconds: SAMPLE_SECONDS as u32, values }];
-            let mut history = lock(&node.cluster.history);
-            history.add(node.id, Records { samples, events: Vec::new() });
-            history.expire(node.id, end_s);
+            lock(&node.cluster.history).measure(node.id, node.env.clock.wall().now_us, end_s, values);
         }
     }
 }
@@ -94,16 +112,10 @@ async fn copy(node: &Node) {
     }
 }
 
-async fn save(node: &Node, mut file: HistoryFile) {
-    node.engine.version().reached(version::HISTORY).await;
-    loop {
-        tick(SAVE_EVERY).await;
-        let cluster = node.cluster.clone();
-        let Ok((saved, same)) = blocking(move || (file.save(&cluster.history), file)).await else { return };
-        file = same;
-        if let Err(error) = saved {
-            tracing::warn!(%error, "the console's history was not saved; this is tried again");
-            tokio::time::sleep(SAVE_RETRY_AFTER).await;
-        }
+async fn save(node: &Node, file: &Arc<Mutex<HistoryFile>>) -> Result<(), String> {
+    if !node.engine.version().has(version::HISTORY) {
+        return Ok(());
     }
+    let (cluster, file) = (node.cluster.clone(), file.clone());
+    blocking(move || lock(&file).save(&cluster.history)).await?.map_err(|error| error.to_string())
 }

@@ -113,7 +113,9 @@ impl Cluster {
                 Ok(())
             })
             .await?;
-            self.record_event(Subject::Node, format!("Node {node} was recommissioned."));
+            if survey.policy.settings.intent(node).is_some() {
+                self.record_event(Subject::Node, format!("Node {node} was recommissioned."));
+            }
             if survey.nodes[&node].health < Health::Suspect && self.places() {
                 self.order::<()>(node, &crate::cluster::calls::Call::Undrain, crate::cluster::SILENT_AFTER)
                     .await?;

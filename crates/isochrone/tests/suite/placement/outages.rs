@@ -164,10 +164,10 @@ async fn one_restarted_node_has_the_graphs_and_events_of_all() {
     let saved = || String::from_utf8_lossy(&std::fs::read(&file).unwrap_or_default()).into_owned();
     eventually(saved, |saved| saved.matches("Node 3 does not answer.").count() >= 2).await;
 
+    nodes.stop(1).await;
     nodes.kill(2);
-    nodes.kill(1);
     nodes.spawn(1);
-    nodes.shows(1, "/timeline", &events).await;
+    nodes.shows(1, "/timeline", &[events[0], events[1], "Node 1 is stopping."]).await;
     nodes.shows(1, "/", &["Clients are affected.", "</b> node 2<", "</b> node 3<"]).await;
 }
 
