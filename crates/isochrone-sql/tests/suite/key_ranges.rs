@@ -128,3 +128,18 @@ async fn it_checks_its_arguments_and_the_right_to_read_all_keys() {
         assert_eq!(answer.or(out.lines().nth(1)), Some(expected), "{change} {arguments}: {out}");
     }
 }
+
+#[tokio::test]
+async fn nothing_that_an_earlier_release_lacks_is_stored_before_the_upgrade() {
+    let store = TestStore::upgrading(1).remove(0);
+    store.raise_version(3);
+    let mut c = Client::new(&database_on(store.clone())).await;
+    c.ok("create table t (k int primary key)").await;
+    let view = "create view v as select predicate from isochrone.key_ranges('t', 2)";
+    for sql in [view, "export table t into '/nonexistent'"] {
+        let out = c.run(sql).await;
+        assert!(out.contains("ERROR 55000"), "{sql}: {out}");
+    }
+    store.finish_upgrade();
+    c.ok(view).await;
+}
