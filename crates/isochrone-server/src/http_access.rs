@@ -154,7 +154,8 @@ impl HttpAccess {
             }
         };
         let unavailable = || {
-            let why = "this node cannot check logins now: it is starting or lacks a majority; see the page /";
+            let why =
+                "this node cannot check logins now: it is starting or lacks a majority; a token still works";
             (StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
         };
         let database = self.database.get().and_then(Weak::upgrade).ok_or_else(unavailable)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// In units of 1,024, as PostgreSQL shows them.
 pub(crate) fn bytes(bytes: u64) -> String {
     let (shift, unit) =
-        [(40, "TB"), (30, "GB")].into_iter().find(|(s, _)| bytes >> s > 0).unwrap_or((20, "MB"));
+        [(40, "TB"), (30, "GB"), (20, "MB")].into_iter().find(|(s, _)| bytes >> s > 0).unwrap_or((10, "kB"));
     format!("{:.1} {unit}", bytes as f64 / (1u64 << shift) as f64)
 }
 

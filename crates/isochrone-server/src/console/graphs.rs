@@ -2,7 +2,7 @@
 //! shows one node alone.
 
 use isochrone_base::NodeId;
-use isochrone_node::history::{Event, History, Measure, Point, Subject, series};
+use isochrone_node::history::{Event, History, Measure, Point, SAMPLE_SECONDS, Subject, series};
 
 use super::html::{escape, part};
 use super::period::Period;
@@ -40,7 +40,7 @@ enum Overall {
 const GRAPHS: [(&str, Measure, Units, Overall); 8] = [
     ("Statements a second", Measure::Statements, COUNT, Overall::Sum),
     ("Commits a second", Measure::Commits, COUNT, Overall::Sum),
-    ("Statement time, p99", Measure::LatencyUs, TIME, Overall::Highest),
+    ("Latency, p99", Measure::LatencyUs, TIME, Overall::Highest),
     ("Shards led", Measure::Leaders, COUNT, Overall::Sum),
     ("Processor", Measure::Processor, PERCENT, Overall::Highest),
     ("Memory", Measure::MemoryBytes, BYTES, Overall::Highest),
@@ -49,18 +49,22 @@ const GRAPHS: [(&str, Measure, Units, Overall); 8] = [
 ];
 
 pub(super) fn render(view: &View, period: &Period, history: &History) -> String {
-    let of_node = |node: &NodeId, measure| {
+    let points = |node: &NodeId, measure, from_s, step_s, count| {
         let samples = &history.nodes[node].samples;
         // The other nodes' samples of the last seconds may still be missing, which would lower a sum.
         let complete = &samples[..samples.partition_point(|sample| sample.end_s <= period.complete_s)];
-        series(complete, measure, period.from_s, period.step_s(), period.points())
+        series(complete, measure, from_s, step_s, count)
     };
+    let of_node =
+        |node: &NodeId, measure| points(node, measure, period.from_s, period.step_s(), period.points());
     let has_samples = |node: &&NodeId| of_node(node, Measure::Commits).iter().any(Option::is_some);
     let known = Vec::from_iter(history.nodes.keys().filter(has_samples));
     let is_chosen = |node: &&NodeId| view.get("node").is_none_or(|chosen| chosen == node.to_string());
     let nodes = Vec::from_iter(known.iter().copied().filter(is_chosen));
+    // A node keeps its colour when it is shown alone.
+    let colour = |node: &NodeId| known.iter().take_while(|other| **other != node).count() % LINES_MAX;
     let entry = |node: &&NodeId| {
-        let colour = nodes.iter().position(|drawn| drawn == node).filter(|_| nodes.len() <= LINES_MAX);
+        let colour = (nodes.contains(node) && nodes.len() <= LINES_MAX).then(|| colour(node));
         let line = colour.map_or(String::new(), |colour| format!("<b class='c{colour}'>━</b> "));
         format!("<a href='{}'>{line}node {node}</a> ", view.with("node", &node.to_string()))
     };
@@ -79,9 +83,21 @@ pub(super) fn render(view: &View, period: &Period, history: &History) -> String 
         return part("graphs", &(head + "There are no measurements of this period."));
     }
     let background = time_axis(period) + &marks(period, history);
+    let last_s = period.until_s().min(period.complete_s).saturating_sub(SAMPLE_SECONDS);
     let graphs = GRAPHS.map(|(title, measure, units, overall)| {
-        let series = Vec::from_iter(nodes.iter().map(|node| of_node(node, measure)));
-        graph(title, units, overall, &series, &background)
+        let series = Vec::from_iter(nodes.iter().map(|node| (colour(node), of_node(node, measure))));
+        let last =
+            overall.of(nodes.iter().filter_map(|node| points(node, measure, last_s, SAMPLE_SECONDS, 1)[0]));
+        let caption = last.map_or(String::new(), |last| {
+            let (size, unit) = unit_of(last, units);
+            let whose = if overall == Overall::Sum || nodes.len() == 1 { "" } else { "worst node " };
+            format!("<small>{whose}</small>{}{unit}", number(last / size))
+        });
+        format!(
+            "<figure><figcaption>{title} <b title='The last sample of this period'>{caption}</b></figcaption>\
+             <svg viewBox='0 0 290 130' role='img' aria-label='{title}'>{background}{}</svg></figure>",
+            plot(units, overall, &series)
+        )
     });
     part("graphs", &format!("{head}<div class='graphs'>{}</div>", graphs.concat()))
 }
@@ -126,35 +142,22 @@ impl Overall {
     }
 }
 
-/// There is at least one series, and all have the same length.
-fn graph(
-    title: &str,
-    units: Units,
-    overall: Overall,
-    series: &[Vec<Option<Point>>],
-    background: &str,
-) -> String {
-    let word = match overall {
-        Overall::Sum => "",
-        Overall::Highest => "highest ",
-        Overall::Lowest => "lowest ",
-    };
-    let all =
-        Line::from_iter((0..series[0].len()).map(|at| overall.of(series.iter().filter_map(|of| of[at]))));
+/// The lines and their axis. There is at least one series, each with its colour, and all have the same length.
+fn plot(units: Units, overall: Overall, series: &[(usize, Vec<Option<Point>>)]) -> String {
+    let all = (0..series[0].1.len()).map(|at| overall.of(series.iter().filter_map(|(_, points)| points[at])));
     let values =
         |points: &Vec<Option<Point>>| Line::from_iter(points.iter().map(|point| Some((*point)?.value)));
-    let lines = Vec::from_iter(series.iter().map(values));
     let mut drawn = Vec::new();
-    if lines.len() <= LINES_MAX {
-        drawn.extend(lines.iter().enumerate().map(|(colour, line)| (format!("c{colour}"), line)));
+    if series.len() <= LINES_MAX {
+        drawn.extend(series.iter().map(|(colour, points)| (format!("c{colour}"), values(points))));
     }
-    if drawn.is_empty() || overall == Overall::Sum && lines.len() > 1 {
-        drawn.push(("all".into(), &all));
+    if drawn.is_empty() || overall == Overall::Sum && series.len() > 1 {
+        drawn.push(("all".into(), all.collect()));
     }
     let peak = drawn.iter().flat_map(|(_, line)| line.iter().flatten().copied()).fold(0.0, f32::max);
     let (step, steps) = scale(peak, units);
     let (size, unit) = unit_of(peak, units);
-    let mut picture = String::from(background);
+    let mut picture = String::new();
     for level in 0..=steps {
         let y = BOTTOM - (BOTTOM - TOP) * level as f32 / steps as f32;
         picture += &format!(
@@ -167,16 +170,9 @@ fn graph(
         );
     }
     for (class, line) in drawn {
-        picture += &format!("<path class='{class}' d='{}'/>", path(line, step * steps as f32));
+        picture += &format!("<path class='{class}' d='{}'/>", path(&line, step * steps as f32));
     }
-    let last = all[all.len() - 1].map_or(String::new(), |last| {
-        let (size, unit) = unit_of(last, units);
-        format!("<small>{}</small>{}{unit}", if lines.len() > 1 { word } else { "" }, number(last / size))
-    });
-    format!(
-        "<figure><figcaption>{title} <b>{last}</b></figcaption>\
-         <svg viewBox='0 0 290 130' role='img' aria-label='{title}'>{picture}</svg></figure>"
-    )
+    picture
 }
 
 /// The largest unit of which the value has one.
@@ -257,7 +253,7 @@ mod tests {
             render(&view, &Period::of(&view, 1_005).unwrap(), &history)
         };
         assert_eq!([0, 1, 3, 9].map(|nodes| page(nodes).matches("<path").count()), [0, 8, 27, 8]);
-        assert!(page(9).contains("Commits a second <b><small></small>18</b>"));
-        assert!(page(9).contains("Processor <b><small>highest </small>2 %</b>"));
+        assert!(page(9).contains("<small></small>18</b>"));
+        assert!(page(9).contains("<small>worst node </small>2 %</b>"));
     }
 }

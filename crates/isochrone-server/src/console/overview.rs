@@ -16,7 +16,7 @@ use super::table::{Row, table};
 use super::view::View;
 use super::{graphs, matrix};
 use crate::monitor::links::has_only_unstable_links;
-use crate::monitor::{ClusterFacts, Monitor, now_s, problems};
+use crate::monitor::{ClusterFacts, Monitor, NodeFacts, now_s, problems};
 use crate::units::{bytes, count, time};
 
 /// Problems that are listed. The others are counted: a cut between two zones is one for each pair of nodes.
@@ -40,8 +40,8 @@ fn draw(monitor: &Monitor, view: &View, cluster: Option<&ClusterFacts>) -> Resul
     let (period, status) = (Period::of(view, now_s(node))?, &cluster.status);
     let reports = facts.live_reports(status);
     let catalog = monitor.database().map(|database| database.catalog().current());
-    let contents = Contents::of(catalog.as_deref());
-    let (nodes, tables) = (nodes(view, status, &reports), shards::tables(view, status, &contents));
+    let contents = Contents::of(catalog.as_deref(), None);
+    let (nodes, tables) = (nodes(view, status, &facts, &reports), shards::tables(view, status, &contents));
     if view.get("search").is_some() {
         return Ok([verdict, figures(cluster), nodes, tables].concat());
     }
@@ -69,7 +69,7 @@ fn figures(ClusterFacts { status, commit_rate, .. }: &ClusterFacts) -> String {
     let (up, dead): (Vec<_>, Vec<_>) = status.members().partition(|id| status.is_up(*id));
     let fault = |count: usize, what| (count.to_string(), what, count > 0);
     let figures = [
-        (up.len().to_string(), "nodes up", false),
+        (up.len().to_string(), if up.len() == 1 { "node up" } else { "nodes up" }, false),
         fault(dead.len(), "dead"),
         ((status.survey.shards.len() + status.unavailable.len()).to_string(), "shards", false),
         fault(status.unavailable.len(), "unavailable"),
@@ -81,12 +81,14 @@ fn figures(ClusterFacts { status, commit_rate, .. }: &ClusterFacts) -> String {
     });
     let note = match status.has_meta {
         true => "",
-        false => "<p>The meta range does not answer. This page shows what this node knew last.</p>",
+        false => {
+            "<p>The shard with the cluster's metadata does not answer. This page shows what this node knew last.</p>"
+        }
     };
     format!("<p class='figures'>{}</p>{note}", figures.join(" "))
 }
 
-fn nodes(view: &View, status: &Status, reports: &[Report]) -> String {
+fn nodes(view: &View, status: &Status, own: &NodeFacts, reports: &[Report]) -> String {
     let survey = &status.survey;
     let in_ms = |time: Duration| matrix::milliseconds(time) + " ms";
     let rows = survey.nodes.iter().map(|(id, node)| {
@@ -101,15 +103,16 @@ fn nodes(view: &View, status: &Status, reports: &[Report]) -> String {
             Pace::Delayed if report.is_some_and(has_only_unstable_links) => ", unstable links",
             Pace::Delayed => ", answers late",
         };
+        let state = if own.id == Some(*id) && own.refusal.is_some() { "not serving" } else { node.state() };
         let class = match silent {
             Some(_) => "dead",
             None if node.intent == Some(Intent::Removed) => "removed",
-            None if pace.is_empty() && node.state() == "live" => "",
+            None if pace.is_empty() && state == "live" => "",
             None => "impaired",
         };
         let cells = [
             id.to_string(),
-            silent.map_or(node.state().to_owned() + pace, |silent| format!("dead for {}", time(*silent))),
+            silent.map_or(state.to_owned() + pace, |silent| format!("dead for {}", time(*silent))),
             node.locality.to_string(),
             held().filter(|s| s.at.leader == Some(*id)).count().to_string(),
             status.replicas_on(*id).to_string(),

@@ -1,8 +1,11 @@
 //! The pages of the console that are queries of system tables.
 
+use std::time::Duration;
+
 use isochrone_types::Error;
 
-use super::table::{FOLDED, rows_wanted, table};
+use super::shards::Contents;
+use super::table::{FOLDED, LISTED, rows_wanted, table};
 use super::visit::Visit;
 
 struct Query {
@@ -65,21 +68,6 @@ static QUERIES: [Query; 11] = [
     },
     Query {
         path: "tables",
-        title: "Shards, by the tables in which they begin",
-        columns: &[
-            ("table", "\"table\""),
-            ("shard", "shard"),
-            ("first key", "start_key"),
-            ("leader", "leader"),
-            ("voters", "voters"),
-            ("size", "pg_size_pretty(bytes)"),
-            ("requests a second", "requests_per_second"),
-            ("state", "state"),
-        ],
-        from: "isochrone.placement AS p ORDER BY p.leader IS NOT NULL, p.\"table\", p.shard",
-    },
-    Query {
-        path: "tables",
         title: "Tables of this database",
         columns: &[
             ("table", "schemaname || '.' || relname"),
@@ -89,6 +77,22 @@ static QUERIES: [Query; 11] = [
             ("rows written", "n_tup_ins + n_tup_upd + n_tup_del"),
         ],
         from: "pg_stat_user_tables AS t ORDER BY t.n_live_tup DESC, t.relid",
+    },
+    Query {
+        path: "tables",
+        title: "Shards, with the tables of this database",
+        columns: &[
+            ("shard", "shard"),
+            // The system table names only the table in which a shard begins.
+            (LISTED, "NULL"),
+            ("first key", "start_key"),
+            ("leader", "leader"),
+            ("voters", "voters"),
+            ("size", "pg_size_pretty(bytes)"),
+            ("requests a second", "requests_per_second"),
+            ("state", "state"),
+        ],
+        from: "isochrone.placement AS p ORDER BY p.leader IS NOT NULL, p.shard",
     },
     Query {
         path: "tables",
@@ -202,8 +206,20 @@ pub(super) async fn render(visit: &Visit<'_>, path: &str) -> Result<String, Erro
                 main = format!("<h2>{title}</h2>There are none.")
             }
             Err(error) if !main.is_empty() && matches!(error.sqlstate.code(), "42501" | "0A000") => {}
+            Ok(shards) if headings.contains(&LISTED) => {
+                main += &table(&visit.view, title, &headings, with_contents(visit, shards).await)
+            }
             rows => main += &table(&visit.view, title, &headings, rows?),
         }
     }
     Ok(main)
+}
+
+/// Fills the second column of rows that begin with a shard's id.
+async fn with_contents(visit: &Visit<'_>, mut shards: Vec<Vec<String>>) -> Vec<Vec<String>> {
+    let Some(cluster) = visit.monitor.cluster_facts(Duration::ZERO).await else { return shards };
+    let catalog = visit.monitor.database().map(|database| database.catalog().current());
+    let mut contents = Contents::of(catalog.as_deref(), Some(&visit.database())).by_shard(&cluster.status);
+    shards.iter_mut().for_each(|row| row[1] = contents.remove(&row[0]).unwrap_or_default());
+    shards
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use isochrone_base::{Key, KeyRange, keyspace};
 use isochrone_catalog::CatalogSnapshot;
-use isochrone_placement::{Descriptor, Shard, Status, Survey, explain};
+use isochrone_placement::{Descriptor, Reason, Shard, Status, Survey, explain};
 
 use super::html::{escape, part};
 use super::table::{LISTED, ROWS_MAX, Row, names, table};
@@ -18,8 +18,9 @@ const HOT_MAX: usize = 5;
 pub(super) struct Contents(BTreeMap<Key, (Key, String)>);
 
 impl Contents {
-    /// A name is qualified unless it is in the first database and the schema `public`.
-    pub fn of(catalog: Option<&CatalogSnapshot>) -> Contents {
+    /// A name is qualified unless it is in the first database and the schema `public`. `only` leaves out the
+    /// tables of all databases but that one.
+    pub fn of(catalog: Option<&CatalogSnapshot>, only: Option<&str>) -> Contents {
         let mut ranges = vec![
             (KeyRange::new(Key::new(), keyspace::first_user_key()), "(system)".to_owned()),
             (KeyRange::prefix(&keyspace::ETCD), "(etcd)".to_owned()),
@@ -27,18 +28,27 @@ impl Contents {
         let databases =
             BTreeMap::from_iter(catalog.iter().flat_map(|c| c.databases()).map(|(n, oid)| (oid, n)));
         for database in catalog.iter().flat_map(|catalog| catalog.everywhere()) {
-            for table in
-                database.tables().filter(|table| table.plain_view().is_none() && !table.is_partitioned())
-            {
-                let name = match (databases.get(&database.database).map(|name| &***name), &*table.schema) {
-                    (None | Some(DATABASE), "public") => table.name.clone(),
-                    (None | Some(DATABASE), schema) => format!("{schema}.{}", table.name),
-                    (Some(database), schema) => format!("{database}.{schema}.{}", table.name),
+            let database_name = databases.get(&database.database).map_or(DATABASE, |name| name);
+            if only.is_some_and(|only| only != database_name) {
+                continue;
+            }
+            for table in database.tables().filter(|t| t.plain_view().is_none() && !t.is_partitioned()) {
+                let name = match (database_name, &*table.schema) {
+                    (DATABASE, "public") => table.name.clone(),
+                    (DATABASE, schema) => format!("{schema}.{}", table.name),
+                    (database, schema) => format!("{database}.{schema}.{}", table.name),
                 };
                 ranges.push((keyspace::table_range(table.table_id), name.replace('\n', " ")));
             }
         }
         Contents(ranges.into_iter().map(|(range, name)| (range.start, (range.end, name))).collect())
+    }
+
+    /// Those of each shard, by its id as text.
+    pub fn by_shard(&self, status: &Status) -> BTreeMap<String, String> {
+        let leaderless = status.unavailable.iter().flat_map(|keys| &keys.last_known);
+        let shards = status.survey.shards.iter().map(|shard| &shard.at).chain(leaderless);
+        shards.map(|at| (at.shard.to_string(), self.of_shard(at))).collect()
     }
 
     /// What has keys in the shard, one name on each line.
@@ -69,7 +79,7 @@ pub(super) fn replicas(status: &Status, contents: &Contents) -> String {
     shards.sort_by_key(|(at, ..)| at.ranges.start());
     let width = (1_090 / shards.len().max(1)).min(40);
     let mut picture = format!(
-        "<h2>Replicas <small>{note}</small></h2>Shards in key order. Dark: the leader. Orange: without a vote. \
+        "<h2>Replicas <small>{note}</small></h2>Shards in key order. Blue: the leader. Faint: a follower. Orange: without a vote. \
          Outlined: on a dead node. Red: without a leader.<svg viewBox='0 0 1200 {}'>",
         22 * status.members().count() + 4
     );
@@ -106,7 +116,11 @@ pub(super) fn tables(view: &View, status: &Status, contents: &Contents) -> Strin
     let leader = |s: &Shard| s.at.leader.map(|n| n.to_string()).unwrap_or_default();
     let hot = survey.hottest(HOT_MAX).into_iter();
     let hot = hot.map(|s| [s.at.shard.to_string(), contents.of_shard(&s.at), leader(s), s.load.to_string()]);
-    let states: Vec<(&Shard, String)> = survey.shards.iter().zip(explain(survey)).collect();
+    let mut states: Vec<(&Shard, String)> = survey.shards.iter().zip(explain(survey)).collect();
+    if status.members().count() == 1 {
+        let too_few = states.iter_mut().filter(|(_, state)| state.ends_with(Reason::TooFew.words()));
+        too_few.for_each(|(_, state)| *state = "on the only node".into());
+    }
     let row = |(s, state): &(&Shard, String)| {
         [
             s.at.shard.to_string(),

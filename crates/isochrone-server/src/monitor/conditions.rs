@@ -49,9 +49,16 @@ impl Monitor {
         let mut watch = Watch::default();
         loop {
             tick(LOOK_EVERY).await;
-            let peers = node.cluster.network.peers().into_iter().map(|peer| peer.node);
-            let (removed, members): (Vec<_>, Vec<_>) = peers.partition(|peer| node.cluster.is_fenced(*peer));
-            removed.into_iter().for_each(|peer| _ = watch.begun.remove(&end_of_silence(peer)));
+            let (cluster, heard) = (&node.cluster, node.cluster.peers());
+            // Until it serves, a node does not know which of its former peers were removed.
+            let is_member = |peer: &NodeId| {
+                (heard.contains_key(peer) || self.database().is_some())
+                    && !cluster.is_fenced(*peer)
+                    && !cluster.is_fenced(node.id)
+            };
+            let peers = cluster.network.peers().into_iter().map(|peer| peer.node);
+            let (members, others): (Vec<_>, Vec<_>) = peers.partition(is_member);
+            others.into_iter().for_each(|peer| _ = watch.begun.remove(&end_of_silence(peer)));
             for (subject, text) in watch.advance(self.conditions(node, members)) {
                 node.cluster.record_event(subject, text);
             }
@@ -104,7 +111,7 @@ fn end_of_problem(alert: &str, id: NodeId) -> String {
         "IsochroneCertificateExpiring" => format!("The certificates of node {id} were renewed."),
         "IsochroneCompactionBehind" => format!("Compaction has caught up on node {id}."),
         "IsochroneSlowDisk" => format!("The disk of node {id} is no longer slow."),
-        "IsochroneSlowNode" => format!("Node {id} is no longer slow."),
+        "IsochroneSlowNode" => format!("Node {id} answers as quickly and steadily as the others again."),
         other => format!("The alert {other} of node {id} has ended."),
     }
 }

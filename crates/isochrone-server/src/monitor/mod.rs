@@ -31,7 +31,7 @@ use isochrone_net::Security;
 use isochrone_sql::session::Frontend;
 use metrics_exporter_prometheus::PrometheusHandle;
 
-pub(crate) use self::facts::ClusterFacts;
+pub(crate) use self::facts::{ClusterFacts, NodeFacts};
 pub(crate) use self::history::{COMPLETE_AFTER_SECONDS, now_s};
 pub(crate) use self::metrics::describe_counters;
 pub(crate) use self::problems::problems;
@@ -76,9 +76,9 @@ impl Monitor {
         self.database.get()?.upgrade()
     }
 
-    /// Facts that are at most this old. `None` until the node takes part in a cluster.
+    /// Facts that are at most this old. `None` until the node takes part in a cluster, and after its removal.
     pub async fn cluster_facts(&self, age_max: Duration) -> Option<Arc<ClusterFacts>> {
-        let node = self.readiness.node()?;
+        let node = self.readiness.node().filter(|node| !node.cluster.is_fenced(node.id))?;
         let now = || Duration::from_nanos(node.clock.monotonic_ns());
         let asked = now();
         let _one = self.surveying.lock().await;

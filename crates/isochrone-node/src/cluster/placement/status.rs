@@ -30,7 +30,7 @@ impl Cluster {
                 false => None,
             };
             let has_meta = current.is_some();
-            let survey = match current {
+            let mut survey = match current {
                 Some(survey) => survey,
                 None => self.survey_without_meta().await,
             };
@@ -47,6 +47,13 @@ impl Cluster {
                 keys.since = since.get(&outage(keys)).copied().unwrap_or(keys.since);
             }
             *since = unavailable.iter().map(|keys| (outage(keys), keys.since)).collect();
+            if self.placing.known().is_none() && unavailable.iter().all(|keys| keys.last_known.is_some()) {
+                // A silent node without a replica may have been removed, which only the meta range would say.
+                let shards = survey.shards.iter().map(|shard| &shard.at);
+                let shards = shards.chain(unavailable.iter().flat_map(|keys| &keys.last_known));
+                let holders = BTreeSet::from_iter(shards.flat_map(|at| at.members.all()));
+                survey.nodes.retain(|id, node| node.health < Health::Suspect || holders.contains(id));
+            }
             let peers = self.peers();
             let silent = survey.nodes.iter().filter(|(_, node)| node.health >= Health::Suspect);
             let silent = silent.map(|(id, _)| (*id, self.silence(peers.get(id)))).collect();

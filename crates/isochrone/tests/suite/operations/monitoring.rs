@@ -95,7 +95,7 @@ async fn the_console_shows_a_role_what_sql_would() {
     }
     let pages = [
         ("/sessions", "hidden"),
-        ("/tables", "<td>t<td>"),
+        ("/tables", "<td>2<td>t<td>"),
         ("/jobs", "hidden"),
         ("/slots", "backup_"),
         ("/statements", "INSERT INTO t VALUES ($1), ($2)"),

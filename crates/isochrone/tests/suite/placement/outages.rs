@@ -12,6 +12,11 @@ impl Nodes {
         eventually(page, |page| texts.iter().all(|text| page.contains(text))).await;
     }
 
+    /// Waits until the HTTP port of a node that may not serve is open.
+    async fn listens(&self, node: usize) {
+        eventually(|| std::net::TcpStream::connect(self.addresses(node)[1]), Result::is_ok).await.unwrap();
+    }
+
     fn probes(&self, node: usize) -> [(u16, String); 2] {
         ["/health/live", "/health/ready"].map(|path| http_get(self.addresses(node)[1], path))
     }
@@ -66,7 +71,7 @@ async fn every_view_tells_of_an_outage() {
     let report = nodes.diagnosis(1, &["ShardsUnavailable", "NodeNotServing", "NodeDead", "NodeDead"]).await;
     assert!(report.contains("nodes 2, 3 do not answer"), "{report}");
     assert_eq!(nodes.probes(1), [ok, not_ready]);
-    nodes.shows(1, "/", &["<b>1</b> nodes up", "dead for", "what this node knew last"]).await;
+    nodes.shows(1, "/", &["<b>1</b> node up", "dead for", "what this node knew last"]).await;
     nodes.shows(1, "/metrics", &["nodes{state=\"dead\"} 2\n", "isochrone_node_serving 0\n"]).await;
 
     nodes.spawn(2);
@@ -167,8 +172,27 @@ async fn one_restarted_node_has_the_graphs_and_events_of_all() {
     nodes.stop(1).await;
     nodes.kill(2);
     nodes.spawn(1);
+    nodes.listens(1).await;
     nodes.shows(1, "/timeline", &[events[0], events[1], "Node 1 is stopping."]).await;
     nodes.shows(1, "/", &["Clients are affected.", "</b> node 2<", "</b> node 3<"]).await;
+}
+
+#[tokio::test]
+async fn a_removed_node_neither_sees_nor_counts_as_an_outage() {
+    let mut nodes = Nodes::start(3).await;
+    nodes.until(1, PLACED, "{1,2,3}|in place").await;
+    nodes.up(4).await;
+    nodes.command(1, "node decommission 4 --wait 60").unwrap();
+    nodes.until(1, PLACED, "{1,2,3}|in place").await;
+    let is_only_removed = |page: &String| page.contains("node 4 was removed") && !page.contains("is dead");
+    eventually(|| http_get(nodes.addresses(4)[1], "/").1, is_only_removed).await;
+    nodes.shows(1, "/timeline", &["Node 4 is being decommissioned.", "Node 4 was removed"]).await;
+
+    nodes.stop(1).await;
+    (2..=4).for_each(|node| nodes.kill(node));
+    nodes.spawn(1);
+    nodes.listens(1).await;
+    nodes.shows(1, "/", &["<b>2</b> dead", "<td>1<td>not serving", "Node 2 is dead", "Node 3 is dead"]).await;
 }
 
 #[tokio::test]
