@@ -10,15 +10,18 @@ machine alone, iproute2, confluent-kafka and psycopg.
 """
 
 import argparse
+import re
 import time
 from pathlib import Path
 
 import loads
-from nodes import Nodes, brokers
+from nodes import Nodes, brokers, http
 
 from harness.checks import check, require
 
 MIB = brokers.MIB
+# A quarter of the nodes' memory. A short run may end before the cache is full.
+CACHE_MIB = 128
 EARLY, LATE = (2, 5), (7, 10)
 
 
@@ -30,6 +33,16 @@ class Series:
 
     def between(self, start: float, end: float) -> float:
         return brokers.percentile([value for at, value in self.points if start <= at < end], self.percent)
+
+
+def measure_memory(node: int) -> tuple[float, float]:
+    """The MiB in the block cache and in the rest of the process, without mapped files."""
+    page = http("http", node, "/metrics")
+    cache, resident = (
+        float(re.findall(rf"(?m)^isochrone_{name}_bytes (.*)", page)[0]) / MIB
+        for name in ("storage_cache", "memory_resident")
+    )
+    return cache, resident - cache
 
 
 def judge(series: list[Series], began: float, seconds: float) -> None:
@@ -61,6 +74,7 @@ def main(options: argparse.Namespace) -> None:
         work = [loads.Transfers(), loads.Queue(), loads.Records(), loads.Keys(), loads.Slot()]
         place = Path("backups").resolve()
         brokers.sql(f"CREATE SCHEDULE often FOR BACKUP INTO '{place}' EVERY '1 minute' FULL EVERY '10 minutes'")
+        cache, rest = Series("Block cache, MiB", 100, CACHE_MIB, []), Series("Other memory, p50 in MiB", 50, 0, [])
         memory, disk = Series("Peak RSS, MiB", 100, 32, []), Series("Peak disk, MiB", 100, 64, [])
         began = time.monotonic()
         with loads.running(work):
@@ -68,13 +82,15 @@ def main(options: argparse.Namespace) -> None:
                 loads.await_progress(nodes, work, 20)
                 for node in nodes.nodes:
                     memory.points.append((now, nodes.figures("status", node)["VmRSS"] / 1024))
+                    for series, mib in zip((cache, rest), measure_memory(node)):
+                        series.points.append((now, mib))
                     disk.points.append((now, brokers.disk_use(f"node{node}") / MIB))
         latencies = [
             Series(f"{type(load).__name__}, p{percent} in ms", percent, slack, [(at, 1000 * s) for at, s in load.steps])
             for load in work
             for percent, slack in ((50, 1), (99, 10))
         ]
-        judge([memory, disk, *latencies], began, seconds)
+        judge([memory, cache, rest, disk, *latencies], began, seconds)
         nodes.check_replicas()
         check_backups(place, options.minutes)
         errors = {code: text for load in work for code, text in load.last_errors.items() if code != "40001"}
