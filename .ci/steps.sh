@@ -18,6 +18,8 @@ table() {
   row upgrade-from-3 120 tests upgrade_from_version_3
 
   row harness 10 binary harness/selftest.py
+  row examples 15 binary examples
+  row console 15 binary console
   row grammar 10 tests grammar
   both regress 20 binary regress
   row sqllogictest 30 binary sqllogictest
@@ -230,6 +232,16 @@ isolated() {
 fuzzer() { isolated "sql/$1" --nodes 3 --seed "$seed" "${@:2}"; }
 
 simulate() { "$ISOCHRONE_BIN" sim "$@"; }
+
+examples() {
+  debian kcat kcat
+  judge examples
+}
+
+console() {
+  debian chromedriver chromium-driver
+  judge console
+}
 
 postgres_tests() {
   local release=bookworm
