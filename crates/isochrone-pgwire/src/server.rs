@@ -362,9 +362,10 @@ pub(crate) async fn run<R, W, B>(
     drop(deadline);
     shared.metrics.connections.increment(1.0);
     let Login { session, key, permit } = login;
-    link.input.memory = Some(session.account());
-    let monitoring = peer.monitor.map(|monitor| end_with_client(monitor, &session));
+    // The session is not borrowed before this move, or the task would keep room for it twice.
     let mut connection = Connection::new(out, session);
+    link.input.memory = Some(connection.session.account());
+    let monitoring = peer.monitor.map(|monitor| end_with_client(monitor, &connection.session));
     let served = {
         let serving = pin!(guarded(serve(&mut link, &mut connection)));
         tokio::select! {
