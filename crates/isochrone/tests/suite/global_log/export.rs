@@ -86,7 +86,7 @@ async fn tables_and_partitions_are_exported_as_they_were() {
 async fn an_export_takes_the_read_timestamp_of_its_session() {
     let (dir, server, client) = start().await;
     run(&client, "CREATE TABLE t (n int); INSERT INTO t VALUES (1)").await;
-    let then = answer(&client, "SELECT cluster_timestamp()").await;
+    let then = answer(&client, "SELECT cluster_logical_timestamp()").await;
     run(&client, "INSERT INTO t VALUES (2)").await;
     let past = common::connect(server.config().options(format!("-c read_timestamp={then}"))).await.unwrap();
     let into = format!("INTO '{}'", dir.path().join("out").display());
