@@ -70,8 +70,7 @@ def query_clauses(rng: Random, kind: str) -> str:
     shape = maybe(
         rng, *WRAPPERS, "OMIT QUOTES", "KEEP QUOTES ON SCALAR STRING", "WITHOUT WRAPPER OMIT QUOTES"
     )
-    # With OMIT QUOTES, PostgreSQL reads the text of an empty object as an array.
-    return shape + behaviours(rng, kind, "EMPTY ARRAY", *["EMPTY OBJECT"] * ("[]" not in kind))
+    return shape + behaviours(rng, kind, "EMPTY ARRAY", "EMPTY OBJECT")
 
 
 def on_error(rng: Random) -> str:

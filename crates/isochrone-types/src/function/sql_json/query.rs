@@ -198,8 +198,12 @@ impl Query<'_> {
         }
     }
 
-    /// Arrays and rows are made of a value's members, and all else of its text.
+    /// Arrays and rows are made of a value's members, and all else of its text. With OMIT QUOTES, they too are
+    /// made of its text.
     fn converted(&self, json: &str) -> Result<Datum> {
+        if self.form == Form::QueryWithoutQuotes {
+            return self.parsed(json);
+        }
         let ty = self.settings.catalog.plain(self.ty)?;
         match (Kind::of(json), ty.element().is_some(), matches!(ty, Type::Composite(_))) {
             (Kind::Array, true, _) | (Kind::Object, _, true) => {
