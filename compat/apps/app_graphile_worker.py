@@ -5,8 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from scenario import PROGRAMS, Scenario
 
-INSTALL = """micromamba create -q -y -p "$PWD/env" -c conda-forge nodejs=22.22.3
-PATH="$PWD/env/bin:$PATH" npm install --silent --ignore-scripts --prefix . graphile-worker@0.18.0"""
+INSTALL = "npm install --silent --ignore-scripts --prefix . graphile-worker@0.18.0"
 ERRORS = {"42P01"}  # It looks for its table of migrations before it creates it.
 JOBS, KEYS = 200, 10
 

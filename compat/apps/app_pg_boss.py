@@ -4,8 +4,7 @@ import shutil
 
 from scenario import PROGRAMS, Scenario
 
-INSTALL = """micromamba create -q -y -p "$PWD/env" -c conda-forge nodejs=22.22.3
-PATH="$PWD/env/bin:$PATH" npm install --silent --ignore-scripts --prefix . pg-boss@12.40.0"""
+INSTALL = "npm install --silent --ignore-scripts --prefix . pg-boss@12.40.0"
 ERRORS: set[str] = set()
 JOBS, KEYS = 200, 10
 PARTITIONS = "SELECT count(*) FROM pg_inherits WHERE inhparent = 'pgboss.job'::regclass"
