@@ -30,11 +30,13 @@ macro_rules! id {
 
 id!(
     /// A node of the cluster, from 1.
-    NodeId, u32
+    NodeId,
+    u32
 );
 id!(
     /// A shard: one key range, one log, one Raft group. Never reused.
-    ShardId, u64
+    ShardId,
+    u64
 );
 
 /// A transaction attempt, never used again: 128 random bits (commit-protocol.md, section 1). A retry is a new attempt.

@@ -205,7 +205,7 @@ impl Budget {
             self.limit_for_large()
         };
         let free = |used: usize| used.checked_add(bytes).filter(|n| *n <= limit);
-        match self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free) {
+        match self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, free) {
             Ok(_) => Ok(()),
             Err(_) => Err(OutOfMemory { asked: bytes, limit, of: Bound::Node }),
         }

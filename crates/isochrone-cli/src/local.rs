@@ -316,7 +316,7 @@ impl LocalCluster {
     /// Chooses addresses for `nodes` nodes with data below `dir`; starts nothing. `more` goes to every `start`.
     pub fn new(executable: &Path, dir: &Path, nodes: usize, more: &[&str]) -> io::Result<LocalCluster> {
         let ports = reserve_ports(nodes * 3)?;
-        let places = ports.chunks_exact(3).enumerate().map(|(i, ports)| Place {
+        let places = ports.as_chunks::<3>().0.iter().enumerate().map(|(i, ports)| Place {
             wrapper: Vec::new(),
             data: dir.join(format!("node{}", i + 1)),
             log: dir.join(format!("node{}.log", i + 1)),

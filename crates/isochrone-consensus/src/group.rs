@@ -176,7 +176,7 @@ pub(crate) struct Slot(Arc<AtomicUsize>);
 impl Slot {
     fn take(taken: &Arc<AtomicUsize>) -> Option<Slot> {
         let one_more = |count: usize| (count < SNAPSHOTS_OUT_MAX).then_some(count + 1);
-        taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok().map(|_| Slot(taken.clone()))
+        taken.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).ok().map(|_| Slot(taken.clone()))
     }
 }
 

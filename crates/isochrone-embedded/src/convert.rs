@@ -189,19 +189,28 @@ const _: () = {
 };
 
 #[cfg(feature = "jiff")]
-const _: () = {
-    use isochrone_types::EPOCH_2000_US;
-    use jiff::civil::{Date, DateTime, Time, date};
-    use jiff::{SignedDuration as Span, Timestamp};
-    const DAY: Date = date(2000, 1, 1);
-    const EPOCH: DateTime = DAY.at(0, 0, 0, 0);
+macro_rules! jiff_types {
+    ($jiff:ident) => {
+        const _: () = {
+            use isochrone_types::EPOCH_2000_US;
+            use $jiff::civil::{Date, DateTime, Time, date};
+            use $jiff::{SignedDuration as Span, Timestamp};
+            const DAY: Date = date(2000, 1, 1);
+            const EPOCH: DateTime = DAY.at(0, 0, 0, 0);
 
-    into_datum!(Date, v => Datum::Date((v.duration_since(DAY).as_hours() / 24) as i32));
-    from_datum!(Date, Datum::Date(v) => DAY.checked_add(Span::from_hours(24 * i64::from(*v))).ok());
-    into_datum!(Time, v => Datum::Time(v.duration_since(Time::MIN).as_micros() as i64));
-    from_datum!(Time, Datum::Time(v) => Time::MIN.checked_add(Span::from_micros(*v)).ok());
-    into_datum!(DateTime, v => Datum::Timestamp(v.duration_since(EPOCH).as_nanos().div_euclid(1_000) as i64));
-    from_datum!(DateTime, Datum::Timestamp(v) => EPOCH.checked_add(Span::from_micros(*v)).ok());
-    into_datum!(Timestamp, v => Datum::Timestamptz(v.as_microsecond() - EPOCH_2000_US));
-    from_datum!(Timestamp, Datum::Timestamptz(v) => Timestamp::from_microsecond(v.checked_add(EPOCH_2000_US)?).ok());
-};
+            into_datum!(Date, v => Datum::Date((v.duration_since(DAY).as_hours() / 24) as i32));
+            from_datum!(Date, Datum::Date(v) => DAY.checked_add(Span::from_hours(24 * i64::from(*v))).ok());
+            into_datum!(Time, v => Datum::Time(v.duration_since(Time::MIN).as_micros() as i64));
+            from_datum!(Time, Datum::Time(v) => Time::MIN.checked_add(Span::from_micros(*v)).ok());
+            into_datum!(DateTime, v => Datum::Timestamp(v.duration_since(EPOCH).as_nanos().div_euclid(1_000) as i64));
+            from_datum!(DateTime, Datum::Timestamp(v) => EPOCH.checked_add(Span::from_micros(*v)).ok());
+            into_datum!(Timestamp, v => Datum::Timestamptz(v.as_microsecond() - EPOCH_2000_US));
+            from_datum!(Timestamp, Datum::Timestamptz(v) => Timestamp::from_microsecond(v.checked_add(EPOCH_2000_US)?).ok());
+        };
+    };
+}
+#[cfg(feature = "jiff")]
+jiff_types!(jiff);
+// Programs that were written for earlier releases pass the types of jiff 0.2.
+#[cfg(feature = "jiff")]
+jiff_types!(jiff02);

@@ -48,7 +48,7 @@ impl Fragments {
     /// A slot for one more worker, unless there are so many already.
     pub fn add_worker(&self, workers_max: u32) -> Option<WorkerSlot> {
         let before =
-            self.workers.fetch_update(Relaxed, Relaxed, |count| (count < workers_max).then_some(count + 1));
+            self.workers.try_update(Relaxed, Relaxed, |count| (count < workers_max).then_some(count + 1));
         before.ok().map(|_| WorkerSlot(self.workers.clone()))
     }
 

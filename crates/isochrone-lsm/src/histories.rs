@@ -378,7 +378,7 @@ impl History {
         let threshold = threshold(model.get(THRESHOLD));
         let mut visit = |key: &[u8], value: &[u8]| {
             let row = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
-            visited.extend(Some(row).filter(|_| !has_expired(value, threshold)));
+            visited.extend((!has_expired(value, threshold)).then_some(row));
             true
         };
         let skip = Arc::new(Skip::new(threshold));

@@ -66,7 +66,7 @@ struct State {
 }
 
 fn lowest(keys: Keys) -> Keys {
-    keys & keys.wrapping_neg()
+    keys.isolate_lowest_one()
 }
 
 impl Descriptor {

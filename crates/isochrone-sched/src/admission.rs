@@ -137,7 +137,7 @@ impl Lane {
     /// Gives what was running before, unless `change` refuses.
     fn change(&self, change: impl Fn(Running) -> Option<Running>) -> Option<Running> {
         let changed =
-            self.running.fetch_update(SeqCst, SeqCst, |word| Some(change(Running::from_word(word))?.word()));
+            self.running.try_update(SeqCst, SeqCst, |word| Some(change(Running::from_word(word))?.word()));
         changed.ok().map(Running::from_word)
     }
 

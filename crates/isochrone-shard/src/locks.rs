@@ -416,7 +416,9 @@ impl LockManager {
 
     /// The stripe of a key, if no span has to be looked at.
     fn stripe(&self, key: &[u8]) -> Option<MutexGuard<'_, Stripe>> {
-        Some(self.stripes.of(key)).filter(|_| !self.has_spans.load(Relaxed))
+        // The flag is read while the stripe is locked, so a span cannot be granted in between.
+        let stripe = self.stripes.of(key);
+        (!self.has_spans.load(Relaxed)).then_some(stripe)
     }
 
     /// Takes the lock if nobody stands in the way. Never waits.

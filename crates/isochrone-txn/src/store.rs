@@ -265,7 +265,7 @@ impl KvStore for Store {
     }
 
     fn backfill(&self, rows: Vec<(Key, Value)>, backfill: Backfill) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.write_all(rows, Some(backfill).filter(|_| !bank::has("backfill-overwrites"))))
+        Box::pin(self.write_all(rows, (!bank::has("backfill-overwrites")).then_some(backfill)))
     }
 
     fn clear_range<'a>(&'a self, range: KeyRange) -> BoxFuture<'a, Result<(), Error>> {

@@ -210,8 +210,8 @@ fn parse_numeric(ty: &Type, bytes: &[u8]) -> Result<Numeric> {
         _ => return Err(bad(ty)),
     }
     let mut digits = Vec::with_capacity(n * 4 + 1);
-    for d in rest.chunks_exact(2) {
-        let d = u16::from_be_bytes([d[0], d[1]]);
+    for d in rest.as_chunks::<2>().0 {
+        let d = u16::from_be_bytes(*d);
         if d > 9_999 {
             return Err(bad(ty));
         }

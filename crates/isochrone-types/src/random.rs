@@ -53,7 +53,7 @@ impl UuidClock {
     pub(crate) fn next_ns(&self, now_us: i64) -> i64 {
         let after = |last: i64| last.saturating_add(Self::STEP_NS).max(now_us.saturating_mul(1_000));
         let (Ok(last) | Err(last)) =
-            self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(after(last)));
+            self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(after(last)));
         after(last)
     }
 }

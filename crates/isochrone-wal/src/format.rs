@@ -212,7 +212,7 @@ pub(crate) enum NoBatch {
 /// The next place, from the aligned `offset` on, where a batch might begin: its magic is there.
 pub(crate) fn next_magic(segment: &[u8], offset: u64) -> Option<u64> {
     let rest = segment.get(usize::try_from(offset).ok()?..)?;
-    let at = rest.chunks_exact(ALIGN as usize).position(|c| c[..4] == BATCH_MAGIC)?;
+    let at = rest.as_chunks::<{ ALIGN as usize }>().0.iter().position(|c| c[..4] == BATCH_MAGIC)?;
     Some(offset + at as u64 * ALIGN)
 }
 

@@ -98,7 +98,7 @@ impl Blocks {
                 hashes.push(hash(key));
                 last = key;
             }
-            last_keys.push(Some(last.to_vec()).filter(|_| chunk.len() > 0).ok_or_else(malformed)?);
+            last_keys.push((chunk.len() > 0).then(|| last.to_vec()).ok_or_else(malformed)?);
             starts.push(bytes.len() - rest.len());
         }
         let (first, last) = first.zip(last_keys.last()).ok_or_else(malformed)?;

@@ -191,7 +191,7 @@ impl Cluster {
     /// Breaks deadlocks for as long as it is polled. Costs nothing while nobody waits.
     pub fn watch_deadlocks(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            for round in 0.. {
+            for round in 0..=u64::MAX {
                 self.local.locks().contended().await;
                 self.env.timer.sleep(ROUND).await;
                 self.break_deadlocks(round).await;

@@ -483,7 +483,7 @@ pub fn contention_while_shards_change(seed: u64) -> Result<(), String> {
         })
     }));
     let _operator = stage.spawn(NODES[0], |node| async move {
-        for step in seed % 24.. {
+        for step in seed % 24..=u64::MAX {
             let id = 1 + step * 3 % (ACCOUNTS - 1);
             let _may_meet_a_prepare = node.store.split_at(vec![account_key(id)]).await;
             unsplit(&node, 1 + step % (ACCOUNTS - 1)).await;

@@ -276,8 +276,8 @@ impl Frame<'_> {
         let (version, settings) = (self.runner.version(), self.runner.settings());
         // A plan holds the rows of its transition tables.
         let cache = || {
-            Some(sql.compiled.lock().unwrap_or_else(PoisonError::into_inner))
-                .filter(|_| self.tables.is_empty() && using.is_none())
+            (self.tables.is_empty() && using.is_none())
+                .then(|| sql.compiled.lock().unwrap_or_else(PoisonError::into_inner))
         };
         if let Some(kept) = cache().and_then(|c| c.clone())
             && kept.version == version

@@ -42,7 +42,7 @@ impl Form {
             self.check_keys(&items, settings)?;
         }
         if self.is_strict {
-            let kept = items.chunks_exact(2).filter(|pair| !self.is_null(&pair[1]));
+            let kept = items.as_chunks::<2>().0.iter().filter(|[_, value]| !self.is_null(value));
             items = kept.flatten().cloned().collect();
         }
         write::object_of(&items, true, self.is_binary, settings)

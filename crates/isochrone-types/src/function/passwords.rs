@@ -39,7 +39,7 @@ fn bcrypt(password: &str, setting: &str, settings: &Settings) -> Result<String> 
     }
     let mut hash = Vec::new();
     for block in b"OrpheanBeholderScryDoubt".as_chunks::<4>().0.as_chunks::<2>().0 {
-        let block = (0..64).fold(block.map(u32::from_be_bytes), |[l, r], _| state.bc_encrypt(l, r).into());
+        let block = (0..64).fold(block.map(u32::from_be_bytes), |halves, _| state.bc_encrypt(halves));
         hash.extend(block.into_iter().flat_map(u32::to_be_bytes));
     }
     Ok(format!("{head}{}{}", BCRYPT_BASE64.encode(salt), BCRYPT_BASE64.encode(&hash[..23])))

@@ -144,7 +144,7 @@ impl Cluster {
         let mut written = self.witnesses().encode();
         // Answers are taken in one at a time, and each as it comes.
         let one = &tokio::sync::Mutex::new(());
-        for round in 1u64.. {
+        for round in 1..=u64::MAX {
             let mut peers = self.network.peers();
             peers.iter().flat_map(|p| &p.error).for_each(|why| self.hear_refusal(why));
             peers.retain(|p| {

@@ -131,7 +131,7 @@ fn messages_come_back() {
     for (mode, waiting_since) in LockMode::ALL.into_iter().zip([None, Some(Timestamp(5)), None, None]) {
         there_and_back(LockRow {
             node: NodeId(1),
-            shard: Some(ShardId(4)).filter(|_| mode != LockMode::Share),
+            shard: (mode != LockMode::Share).then_some(ShardId(4)),
             key: b"k".to_vec(),
             txn: TxnId(9),
             gateway: NodeId(2),

@@ -155,7 +155,7 @@ impl Cluster {
 
     pub(in crate::cluster) async fn keep_sizes(&self) {
         let (mut sizes, mut swept_with) = (Sizes::default(), None);
-        for round in 0u64.. {
+        for round in 0..=u64::MAX {
             self.env.timer.sleep(SECOND).await;
             let Some(policy) = self.placing.known().filter(|_| self.places() && !self.clocks.is_out()) else {
                 continue;

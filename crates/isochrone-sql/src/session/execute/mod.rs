@@ -79,7 +79,7 @@ impl Planned {
         if is_retry {
             self.edit_pause.store(EDIT_PAUSE, Relaxed);
         }
-        self.edit_pause.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() && !is_retry
+        self.edit_pause.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_err() && !is_retry
     }
 }
 

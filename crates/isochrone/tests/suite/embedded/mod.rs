@@ -164,5 +164,7 @@ async fn rust_types_go_there_and_back() {
         check!(jiff::civil::Time, at.time(), "time '20:17:00.000005'");
         check!(jiff::civil::DateTime, at, "timestamp '1969-07-20 20:17:00.000005'");
         check!(jiff::Timestamp, jiff::Timestamp::UNIX_EPOCH, "timestamptz '1970-01-01 01:00+01'");
+        check!(jiff02::civil::Date, jiff02::civil::date(1969, 7, 20), "date '1969-07-20'");
+        check!(jiff02::Timestamp, jiff02::Timestamp::UNIX_EPOCH, "timestamptz '1970-01-01 01:00+01'");
     }
 }

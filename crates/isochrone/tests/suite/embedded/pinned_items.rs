@@ -51,6 +51,9 @@ implement!(rust_decimal::Decimal => FromDatum + IntoDatum<Converted>);
 #[cfg(feature = "jiff")]
 implement!(jiff::civil::Date, jiff::civil::Time, jiff::civil::DateTime, jiff::Timestamp
     => FromDatum + IntoDatum<Converted>);
+#[cfg(feature = "jiff")]
+implement!(jiff02::civil::Date, jiff02::civil::Time, jiff02::civil::DateTime, jiff02::Timestamp
+    => FromDatum + IntoDatum<Converted>);
 
 const _: (u32, usize, &str) = (ATTEMPTS_MAX, STACK_BYTES_MIN, Error::RAISED);
 const _: [Timestamp; 2] = [Timestamp::MIN, Timestamp::MAX];
