@@ -11,7 +11,7 @@ use isochrone_base::codec::{DecodeError, Reader};
 use isochrone_base::memory::Account;
 use isochrone_kv::topic_config::Config;
 
-use crate::compression;
+use crate::compression::{self, Source};
 use crate::error::{Code, Result};
 use crate::stored::{Decoded, Stored, stored_struct};
 
@@ -267,7 +267,7 @@ impl Batch {
             return invalid("the batch lacks its producer's id, epoch or sequence number");
         }
         let ((before, after), mut count, mut highest) = (config.timestamp_window_ms, 0, -1);
-        for placed in self.records(memory)? {
+        for placed in self.records_from(Source::Producer, memory)? {
             let Placed { offset, timestamp, record } = placed?;
             let is_timely =
                 (now_ms.saturating_sub(before)..=now_ms.saturating_add(after)).contains(&timestamp);
@@ -313,9 +313,13 @@ impl Batch {
 
     /// Its records. If it is compressed, `memory` is set to what they take.
     pub fn records(&self, memory: &mut Account) -> Result<Records> {
+        self.records_from(Source::Log, memory)
+    }
+
+    fn records_from(&self, source: Source, memory: &mut Account) -> Result<Records> {
         let bytes = match self.attributes() & COMPRESSION {
             compression::NONE => self.0.slice(HEADER_BYTES..),
-            other => compression::decompress(other, &self.0[HEADER_BYTES..], memory)?.into(),
+            other => compression::decompress(other, &self.0[HEADER_BYTES..], source, memory)?.into(),
         };
         Ok(Records { rest: Reader::new(bytes), batch: self.clone() })
     }

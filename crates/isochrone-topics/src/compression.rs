@@ -1,6 +1,6 @@
 //! The four compressions of record batches. Output is charged to an account before it is kept.
 
-use std::io::{Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 
 use isochrone_base::memory::Account;
 use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
@@ -22,6 +22,32 @@ const ZSTD: i16 = 4;
 
 fn corrupt(error: impl std::fmt::Display) -> Error {
     Code::CORRUPT_MESSAGE.because(format!("the records cannot be decompressed: {error}"))
+}
+
+/// Where a batch comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    Producer,
+    Log,
+}
+
+/// A producer must send one whole frame, since each further frame costs a buffer of up to 4 MiB, however small it is.
+/// Logs may hold what earlier releases accepted: several frames, and one without its end mark.
+struct Lz4<'a> {
+    decoder: FrameDecoder<&'a [u8]>,
+    source: Source,
+}
+
+impl Read for Lz4<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        match (self.decoder.read(into), self.source) {
+            (Ok(0), Source::Producer) if !self.decoder.get_ref().is_empty() => {
+                Err(io::Error::other("bytes follow the end of the LZ4 frame"))
+            }
+            (Err(error), Source::Log) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),
+            (result, _) => result,
+        }
+    }
 }
 
 struct Output<'a> {
@@ -71,12 +97,17 @@ impl Output<'_> {
 }
 
 /// `memory` holds the result afterwards, and nothing else.
-pub(crate) fn decompress(compression: i16, input: &[u8], memory: &mut Account) -> Result<Vec<u8>> {
+pub(crate) fn decompress(
+    compression: i16,
+    input: &[u8],
+    source: Source,
+    memory: &mut Account,
+) -> Result<Vec<u8>> {
     let mut output = Output { bytes: Vec::new(), memory };
     match compression {
         GZIP => output.read(flate2::bufread::MultiGzDecoder::new(input))?,
         SNAPPY => output.snappy(input)?,
-        LZ4 => output.read(FrameDecoder::new(input))?,
+        LZ4 => output.read(Lz4 { decoder: FrameDecoder::new(input), source })?,
         ZSTD => output.read(zstd::Decoder::with_buffer(input).map_err(corrupt)?)?,
         _ => return Err(Code::UNSUPPORTED_COMPRESSION_TYPE.into()),
     }

@@ -72,6 +72,25 @@ fn a_window_of_zstd_that_is_too_large_is_refused() {
 }
 
 #[test]
+fn irregular_lz4_is_refused_from_a_producer_and_read_from_a_log() {
+    let batch = Batch::of(&[Record::new(None, Some("tea".into()))], NOW);
+    let frame = |plain: &[u8]| {
+        let mut out = Vec::new();
+        compression::compress(3, plain, &mut out);
+        out
+    };
+    let plain = &batch.0[HEADER_BYTES..];
+    let (whole, two_frames) = (frame(plain), [frame(&plain[..2]), frame(&plain[2..])].concat());
+    check(with_body(&batch, 3, &whole)).unwrap();
+    // The end mark has four bytes.
+    for body in [&whole[..whole.len() - 4], &whole[..whole.len() - 2], &two_frames] {
+        let bytes = with_body(&batch, 3, body);
+        assert_eq!(check(bytes.clone()).unwrap_err().code(), Some(Code::CORRUPT_MESSAGE));
+        assert_eq!(placed(&Batch(bytes.into())), placed(&batch));
+    }
+}
+
+#[test]
 fn a_batch_that_inflates_too_far_is_refused() {
     let (batch, mut lz4) = (Batch::of(&[Record::default()], NOW), Vec::new());
     compression::compress(3, &vec![0; 65 << 20], &mut lz4);
