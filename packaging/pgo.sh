@@ -29,9 +29,11 @@ ISOCHRONE_BIN=$recording bench/shapes.py --rows 50000 --runs 11
 "$recording" sim --seeds 12 --seconds 20
 # A function with counts of zero is optimised for size, and one that is left out for speed. Zeros are kept only
 # for code that parses, plans, changes schemas or manages the cluster, and not for the work on rows.
-cold=$(sed '/^#/d; s/::/[.0-9]+/g' packaging/pgo/cold.txt | paste -sd '|')
-"$profdata" merge --function="_ZN.*($cold)" -o "$out/cold" "$out/runs"
-"$profdata" merge --no-function="_ZN.*($cold)" --sparse -o "$out/others" "$out/runs"
+modules=$(sed '/^#/d; s/::/[0-9]+/g' packaging/pgo/cold.txt | paste -sd '|')
+# In Rust's v0 symbols, the first crate is the one that defines the function.
+cold="_R([IMXY]|N[a-zA-Z]|s[0-9a-zA-Z]*_)*Cs[0-9a-zA-Z]*_[0-9]+($modules)"
+"$profdata" merge --function="$cold" -o "$out/cold" "$out/runs"
+"$profdata" merge --no-function="$cold" --sparse -o "$out/others" "$out/runs"
 "$profdata" merge -o "$(packaging/pgo/rustc.sh rustc --print-profile)" "$out/cold" "$out/others"
 
 # Cargo does not know that crates which were built without a profile now have one.
