@@ -289,10 +289,9 @@ fn joined_task(joined: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// Polls a future that may panic.
-async fn guarded<F: Future>(f: F) -> Result<F::Output, Box<dyn Any + Send>> {
-    let mut f = pin!(f);
-    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| f.as_mut().poll(cx))) {
+/// Polls a future that may panic. The caller pins it, because a task would otherwise keep room for it twice.
+async fn guarded<F: Future + Unpin>(mut f: F) -> Result<F::Output, Box<dyn Any + Send>> {
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| Pin::new(&mut f).poll(cx))) {
         Ok(Poll::Pending) => Poll::Pending,
         Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
         Err(panic) => Poll::Ready(Err(panic)),
@@ -341,7 +340,7 @@ pub(crate) async fn run<R, W, B>(
     let mut link = Link::new(reader, phase, timer.clone(), shared.metrics.clone());
     let mut out = Output::new(writer);
     // Boxed: the login's state is large and short-lived, the task's memory is for its whole life.
-    let login = Box::pin(guarded(deadline.bound(login(&mut link, &mut out, &shared, &peer)))).await;
+    let login = guarded(Box::pin(deadline.bound(login(&mut link, &mut out, &shared, &peer)))).await;
     let login = match login {
         Ok(Ok(login)) => login,
         Ok(Err(failure)) => {
@@ -367,10 +366,10 @@ pub(crate) async fn run<R, W, B>(
     link.input.memory = Some(connection.session.account());
     let monitoring = peer.monitor.map(|monitor| end_with_client(monitor, &connection.session));
     let served = {
-        let serving = pin!(guarded(serve(&mut link, &mut connection)));
+        let serving = pin!(serve(&mut link, &mut connection));
         tokio::select! {
             biased;
-            served = serving => served,
+            served = guarded(serving) => served,
             failure = abort => Ok(Err(failure)),
         }
     };
