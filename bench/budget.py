@@ -8,7 +8,7 @@ One client sends the same seeded transactions each time. The counts are of all t
 calls of memcpy and memmove. Valgrind runs one thread at a time, so context switches are counted in a run without it.
 Needs valgrind, psql and pgbench, and a binary with symbols.
 """
-import argparse, collections, contextlib, os, pathlib, re, subprocess, sys
+import argparse, collections, contextlib, functools, os, pathlib, re, subprocess, sys
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 from harness.nodes import Cluster
@@ -95,13 +95,27 @@ def send(load, transactions, seed):
     run("pgbench", "-n", "-M", load.protocol, "-t", transactions, f"--random-seed={seed}", "-f", "-", text=VARIABLES + load.script)
 
 
+@functools.cache
+def plain_name(frame):
+    """A function's path without generic arguments, which name crates that are not on the stack: `<a::B<c::D>>::e` is `a::B::e`."""
+    kept, is_argument = "", []
+    for word in re.findall(r"->|[<>]|[^<>-]+|-", frame):
+        if word == "<":
+            is_argument.append(kept != "" and not kept.endswith(" "))
+        elif word == ">":
+            del is_argument[-1:]
+        elif not any(is_argument):
+            kept += word
+    return kept
+
+
 def read_profile(path):
     """Sums a callgrind file: instructions by stage, and the other counts by name."""
     names, sums = {}, collections.Counter()
     lines = iter(path.read_text().splitlines())
     for line in lines:
         if named := re.match(r"(c?fn)=\((\d+)\) ?(.*)", line):
-            name = names.setdefault(named[2], named[3])
+            name = names.setdefault(named[2], "'".join(map(plain_name, named[3].split("'"))))
             if named[1] == "cfn":
                 callee = name
             else:

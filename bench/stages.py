@@ -8,7 +8,7 @@ Time in the kernel counts for the stage that called it. Needs perf, and the righ
 """
 import argparse, collections, re, subprocess, sys, tempfile
 
-from budget import STAGES
+from budget import STAGES, plain_name
 
 # A short run on one node has neither of these.
 FURTHER = {"flush and compact": r"isochrone_lsm::tree::steps", "network between nodes": r"isochrone_net::(link|stream)"}
@@ -22,7 +22,7 @@ def main():
     with tempfile.TemporaryDirectory() as work:
         subprocess.run(["perf", "record", "-qg", "-F", "1000", "-o", "samples", "-p", ",".join(args.pids), "sleep", str(args.seconds)], cwd=work, check=True)
         script = subprocess.check_output(["perf", "script", "--no-inline", "-i", "samples", "-F", "ip,sym,dso"], cwd=work, text=True)
-    stacks = [stack for stack in script.split("\n\n") if stack.strip()]
+    stacks = ["\n".join(map(plain_name, stack.splitlines())) for stack in script.split("\n\n") if stack.strip()]
     if "isochrone_" not in script:
         sys.exit("no function of a node was sampled: is there load, and does the binary have symbols?")
     *named, rest = STAGES.items()
