@@ -82,3 +82,15 @@ fn the_library_builds_only_what_it_can_use() {
         assert_eq!(built, expected, "{package} {features}");
     }
 }
+
+/// Below level 2, a crate calls the generic code that its dependencies have compiled (ADR 89).
+#[test]
+fn the_engine_depends_on_no_unoptimised_crate() {
+    let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let mut unoptimised =
+        Vec::from_iter(manifest.lines().filter_map(|line| line.strip_suffix(".opt-level = 0")));
+    assert!(unoptimised.contains(&"isochrone-cli"), "{unoptimised:?}");
+    let engine = selection(&["-p", "isochrone-host", "--edges=normal"]);
+    unoptimised.retain(|name| engine.keys().any(|package| package.starts_with(&format!("{name} v"))));
+    assert!(unoptimised.is_empty(), "the engine would reuse the slow code of {unoptimised:?}");
+}
