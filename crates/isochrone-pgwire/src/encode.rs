@@ -7,9 +7,8 @@ use crate::face::{Formats, TxnStatus};
 
 /// Writes one message: type, length, then what `body` appends.
 pub(crate) fn message(out: &mut Vec<u8>, tag: u8, body: impl FnOnce(&mut Vec<u8>)) {
-    out.push(tag);
-    let at = out.len();
-    out.extend_from_slice(&[0; 4]);
+    let at = out.len() + 1;
+    out.extend_from_slice(&[tag, 0, 0, 0, 0]);
     body(out);
     patch_length(out, at);
 }

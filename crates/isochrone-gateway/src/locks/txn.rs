@@ -207,16 +207,20 @@ impl TxnLocks {
     pub fn rollback_to(&mut self, db: &Database, mark: usize) {
         let (Some(owner), Some(newer @ [_, ..])) = (self.owner, self.taken.get(mark..)) else { return };
         db.locks().release(owner, newer.iter().map(|(relation, mode, _)| (*relation, *mode)));
-        let mut concerns_hold = false;
-        for (relation, mode, everywhere) in self.taken.drain(mark..) {
-            concerns_hold |= everywhere;
-            if let Some(modes) = self.modes.get_mut(&relation) {
-                modes.remove(mode);
-                if modes.is_empty() {
-                    self.modes.remove(&relation);
+        let concerns_hold = newer.iter().any(|(.., everywhere)| *everywhere);
+        if mark == 0 {
+            self.modes.clear();
+        } else {
+            for (relation, mode, _) in newer {
+                if let Some(modes) = self.modes.get_mut(relation) {
+                    modes.remove(*mode);
+                    if modes.is_empty() {
+                        self.modes.remove(relation);
+                    }
                 }
             }
         }
+        self.taken.truncate(mark);
         if concerns_hold {
             self.releasing = match self.taken.iter().filter(|(.., everywhere)| *everywhere).count() {
                 0 => self.hold.take().and_then(Hold::release),
