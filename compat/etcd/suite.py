@@ -23,7 +23,7 @@ from harness.checks import require
 from harness.namespaces import isolate
 from harness.processes import Process, directory, run
 
-PACKAGES = """etcd3@1.0.2 @grpc/grpc-js@1.8.20 mocha@10.2.0 chai@4.3.7 chai-as-promised@7.1.1 chai-subset@1.6.0
+PACKAGES = """etcd3@1.0.2 @grpc/grpc-js@1.8.20 mocha@12.0.3 chai@4.3.7 chai-as-promised@7.1.1 chai-subset@1.6.0
     sinon@9.2.4"""
 # The version that the node reports. The tests choose expectations by it.
 ETCD_VERSION = "3.5.21"
