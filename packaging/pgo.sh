@@ -15,6 +15,7 @@ profdata=${LLVM_PROFDATA:-$(rustc --print sysroot)/lib/rustlib/$(rustc --print h
 for tool in "$profdata" pgbench sysbench python3; do
   command -v "$tool" >/dev/null || { echo "$tool is not installed; see the head of $0" >&2; exit 2; }
 done
+python3 -c 'import psycopg' 2>/dev/null || { echo "psycopg is not installed for python3" >&2; exit 2; }
 unset RUSTC_WRAPPER ISOCHRONE_PGO
 
 ISOCHRONE_PGO=record cargo build --release --locked --target-dir "$out/record"
