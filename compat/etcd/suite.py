@@ -45,9 +45,12 @@ def lay_out(work: Path) -> None:
     Path("node_modules").symlink_to(work / "node_modules")
     shutil.copytree("node_modules/etcd3/lib/src", "src")
     shutil.copytree("node_modules/etcd3/proto", "proto")
+    # The client sends its host as the server name of TLS, and Node.js refuses an IP address there.
+    util = Path("src/test/util.js")
+    util.write_text(util.read_text().replace("this.host = addr.address", "this.host = 'localhost'"))
     Path("certs").mkdir(mode=0o700)
     request = """req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=localhost
-        -addext subjectAltName=IP:127.0.0.1 -keyout certs/server.key -out certs/server.crt"""
+        -addext subjectAltName=IP:127.0.0.1,DNS:localhost -keyout certs/server.key -out certs/server.crt"""
     run("openssl", *request.split())
     for theirs in "certs/ca.crt", "certs/etcd0.localhost.crt", "private/etcd0.localhost.key":
         Path(f"src/test/certs/{theirs}").parent.mkdir(parents=True, exist_ok=True)
@@ -67,7 +70,8 @@ def run_tests(pattern: str) -> dict[str, str]:
     """The error of each test and of each hook that has failed. It is empty for a test that has passed."""
     command = """node node_modules/mocha/bin/mocha.js --require src/test/_setup.js
         --timeout 10000 --exit --reporter json --reporter-option output=report.json src/test/*.test.js"""
-    variables = {"PATH": os.environ["PATH"], "ETCD_ADDR": address(1), "ETCD_VERSION": ETCD_VERSION}
+    host = address(1).replace("127.0.0.1", "localhost")
+    variables = {"PATH": os.environ["PATH"], "ETCD_ADDR": host, "ETCD_VERSION": ETCD_VERSION}
     with Process("mocha", [*command.split(), "--grep", pattern or "."], env=variables) as mocha:
         mocha.wait()
         require("mocha has not run the tests", Path("report.json").exists(), mocha.output()[-2000:])
