@@ -52,9 +52,14 @@ struct Sizes {
 }
 
 impl Cluster {
+    /// Reports a split that nobody has asked for. The metric counts only those.
     pub(super) fn report_split(&self, shard: ShardId, why: &'static str) {
         tracing::info!(%shard, why, "a shard was split");
         metrics::counter!("isochrone_placement_splits_total", "by" => why).increment(1);
+        self.record_split(shard, why);
+    }
+
+    fn record_split(&self, shard: ShardId, why: &str) {
         self.record_event(Subject::Shard, format!("Shard {shard} was split (reason: {why})."));
     }
 
@@ -67,10 +72,13 @@ impl Cluster {
     /// `SPLIT AT`, for a shard that is led here. The asker's id counts in cluster version 1 only: a request that comes again after a
     /// merge would use it twice.
     pub(crate) async fn split_as_asked(&self, at: &[u8], right: ShardId) -> Result<(), Error> {
-        match self.places() || right == ShardId(0) {
-            true => self.split_here(Cut::Boundary(at.to_vec())).await,
-            false => self.local.split(at, right).await.map(drop).map_err(error),
+        if !self.places() && right != ShardId(0) {
+            return self.local.split(at, right).await.map(drop).map_err(error);
         }
+        if let Some(shard) = self.split_here(Cut::Boundary(at.to_vec())).await? {
+            self.record_split(shard, "request");
+        }
+        Ok(())
     }
 
     /// Parts some keys of a shard from the others, unless the shard has changed. It needs cluster version 4.
@@ -103,7 +111,7 @@ impl Cluster {
         // These splits come in quick succession, and each copies the shard's tombstones.
         self.local.pace_split(keys.start()).await.map_err(error)?;
         self.unchanged(&keys, epoch)?;
-        self.split_here(Cut::Around(keys)).await
+        self.split_here(Cut::Around(keys)).await.map(drop)
     }
 
     /// See [`Halving`]. Samples show the busy keys, which need not be the large ones.
@@ -127,18 +135,22 @@ impl Cluster {
 
     /// Splits empty pinned keys from others, without a boundary that would keep the halves apart.
     pub(in crate::cluster) async fn split_for_zone(&self, at: Key) -> Result<(), Error> {
-        self.split_here(Cut::At(at)).await
+        if let Some(shard) = self.split_here(Cut::At(at)).await? {
+            self.report_split(shard, "zone");
+        }
+        Ok(())
     }
 
-    async fn split_here(&self, cut: Cut) -> Result<(), Error> {
+    /// Returns the shard that it has split, or `None` if the keys were apart already.
+    async fn split_here(&self, cut: Cut) -> Result<Option<ShardId>, Error> {
         let shard = self.local.shards().of_key(cut.key()).filter(|s| s.leads());
         let shard = shard.ok_or_else(|| Error::Unavailable("the shard is not led here".into()))?.meta();
         match &cut {
             Cut::Boundary(at) if shard.ranges.start() == at || shard.boundaries.contains(at) => {
-                return self.local.administer(at, Admin::Sticky(true)).await.map_err(error);
+                return self.local.administer(at, Admin::Sticky(true)).await.map(|_| None).map_err(error);
             }
             Cut::Boundary(at) => self.local.pace_split(at).await.map_err(error)?,
-            Cut::At(at) if shard.ranges.start() == at => return Ok(()),
+            Cut::At(at) if shard.ranges.start() == at => return Ok(None),
             Cut::At(_) | Cut::Around(_) => {}
         }
         let (right, mut attempt) = (self.new_shard_id().await?, 0);
@@ -147,7 +159,7 @@ impl Cluster {
                 Err(ShardError::Conflict(_)) if attempt < SPLIT_ATTEMPTS_MAX => {
                     self.store()?.coordinator().backoff().wait(attempt).await
                 }
-                done => return done.map(drop).map_err(error),
+                done => return done.map(|_| Some(shard.shard)).map_err(error),
             }
             attempt += 1;
         }

@@ -159,6 +159,7 @@ async fn one_restarted_node_has_the_graphs_and_events_of_all() {
     nodes.sql(1, "ALTER TABLE orders SPLIT AT VALUES (5)").await;
     nodes.shows(1, "/", &["</b> node 1<", "</b> node 2<", "</b> node 3<"]).await;
     nodes.shows(2, "/?search=ORDERS", &[" rows match", "<td>orders<td>"]).await;
+    nodes.shows(1, "/timeline", &["was split (reason: request)."]).await;
     assert_eq!(http_get(nodes.addresses(1)[1], "/?range=forever").0, 400);
 
     nodes.kill(3);
