@@ -21,10 +21,7 @@ impl Contents {
     /// A name is qualified unless it is in the first database and the schema `public`. `only` leaves out the
     /// tables of all databases but that one.
     pub fn of(catalog: Option<&CatalogSnapshot>, only: Option<&str>) -> Contents {
-        let mut ranges = vec![
-            (KeyRange::new(Key::new(), keyspace::first_user_key()), "(system)".to_owned()),
-            (KeyRange::prefix(&keyspace::ETCD), "(etcd)".to_owned()),
-        ];
+        let mut ranges = vec![(KeyRange::new(Key::new(), keyspace::first_user_key()), "(system)".to_owned())];
         let databases =
             BTreeMap::from_iter(catalog.iter().flat_map(|c| c.databases()).map(|(n, oid)| (oid, n)));
         for database in catalog.iter().flat_map(|catalog| catalog.everywhere()) {
@@ -61,6 +58,8 @@ impl Contents {
             names.extend(first.into_iter().chain(later).map(|(_, (_, name))| &**name));
         }
         names.dedup();
+        // Before the first write to etcd's keys, a shard is split at their prefix.
+        names.extend(shard.ranges.has_start(&keyspace::ETCD).then_some("(etcd)"));
         names.join("\n")
     }
 }
@@ -143,4 +142,28 @@ pub(super) fn tables(view: &View, status: &Status, contents: &Contents) -> Strin
         table(view, "Shards", columns, states.iter().map(row)),
     ]
     .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use isochrone_base::{Members, ShardId};
+
+    use super::*;
+
+    #[test]
+    fn etcd_is_listed_only_once_it_has_a_shard() {
+        let contents_from = |start: Key| {
+            Contents::of(None, None).of_shard(&Descriptor {
+                shard: ShardId(2),
+                ranges: KeyRange::from_key(start.clone()).into(),
+                founding_key: start,
+                epoch: 1,
+                members: Members::default(),
+                leader: None,
+                term: 1,
+            })
+        };
+        assert_eq!(contents_from(keyspace::first_user_key()), "");
+        assert_eq!(contents_from(keyspace::ETCD.to_vec()), "(etcd)");
+    }
 }

@@ -80,8 +80,10 @@ fn of_shards_and_nodes(ClusterFacts { status, records, .. }: &ClusterFacts) -> V
                 true => format!("{REVIVE} If it is lost, add a node with --join and run \"{command}\"."),
                 false => REVIVE.into(),
             };
-            let mut what =
-                format!("Node {id} is dead or cut off: it has not answered for at least {}.", time(*silent));
+            let mut what = format!(
+                "Node {id} is dead, stopped or cut off: it has not answered for at least {}.",
+                time(*silent)
+            );
             if records.as_ref().is_some_and(|records| records.lingering.contains(&id)) {
                 what += " DDL and setval wait until it is back or decommissioned.";
             }
