@@ -19,6 +19,8 @@ table() {
 
   row harness 10 binary harness/selftest.py
   row examples 15 binary examples
+  row packages 15 binary packages
+  row install 120 nothing install_from_git
   row console 15 binary console
   row grammar 10 tests grammar
   both regress 20 binary regress
@@ -191,6 +193,15 @@ advisories() {
   cargo-deny check advisories
 }
 
+# Cargo builds a clone of the last commit, without this checkout's configuration.
+install_from_git() {
+  local url=file://$PWD commit
+  commit=$(git rev-parse HEAD)
+  env -C "$scratch" -u CARGO_TARGET_DIR cargo install --locked --git "$url" --rev "$commit" --root . isochrone
+  "$scratch/bin/isochrone" version
+  ISOCHRONE_BIN=$scratch/bin/isochrone examples
+}
+
 nextest() { cargo nextest run --workspace --all-features --locked "$@"; }
 
 # The tests that take a seed: faults of real processes, and every crate that has property tests.
@@ -242,6 +253,12 @@ simulate() { "$ISOCHRONE_BIN" sim "$@"; }
 examples() {
   debian kcat kcat
   judge examples
+}
+
+packages() {
+  [ "$(id -u)" = 0 ] || skip "namespaces need root"
+  debian kcat kcat
+  compat/packages.sh
 }
 
 console() {
