@@ -49,6 +49,11 @@ class Case:
         with self.rerun(steps, name) as session:
             return answer_of(session)
 
+    def step_before(self) -> tuple[Step, list[Step]]:
+        """The step before the statement, and the other steps. BEGIN does not count: it takes no round trip."""
+        at = max((n for n, step in enumerate(self.before) if step.text != "BEGIN"), default=0)
+        return self.before[at], [*self.before[:at], *self.before[at + 1 :], self.step]
+
     def is_alike_with(self, change: str, undo: str) -> bool:
         """Whether PostgreSQL answers as Isochrone did under another schema."""
         self.postgres.monitors[0].must(change)
@@ -168,11 +173,11 @@ def overtakes_a_release(case: Case) -> bool:
     """NOWAIT or SKIP LOCKED meets a row lock that the step before has released at another node."""
     if case.after or not case.before or not re.search(" FOR .*(NOWAIT|SKIP LOCKED)", case.step.text):
         return False
-    last, clients = case.before[-1], case.schedule.clients
+    (last, others), clients = case.step_before(), case.schedule.clients
     return (
         last.text.startswith(ENDS)
         and clients[last.session].node != clients[case.session].node
-        and case.answer([*case.before[:-1], case.step]) == case.got
+        and case.answer(others) == case.got
     )
 
 
@@ -180,12 +185,12 @@ def overtakes_a_request(case: Case) -> bool:
     """A statement does not queue behind a table lock that the step before has asked for at another node."""
     if case.want or case.after or not case.before:
         return False
-    last, clients = case.before[-1], case.schedule.clients
+    (last, others), clients = case.step_before(), case.schedule.clients
     if not is_ddl(last.text) and not last.text.startswith("LOCK"):
         return False
     is_waiting = case.answer(case.before, last.session) is None
     is_remote = clients[last.session].node != clients[case.session].node
-    return is_waiting and is_remote and case.answer([*case.before[:-1], case.step]) == case.got
+    return is_waiting and is_remote and case.answer(others) == case.got
 
 
 # These depend on the timing of messages, so they must not happen again when their schedule is repeated.
