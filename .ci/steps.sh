@@ -112,7 +112,7 @@ table() {
     --faults all,regroup=200,move=2000,resize=1000,merge=200,split=200 --cpu-seconds $((300 * factor))
   row rewriting 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 40 --workload rewrites \
     --cpu-seconds $((120 * factor))
-  row bug-bank 90 binary simulate --bug all
+  row bug-bank 90 tests bug_bank
   row embedded 30 nothing cargo clippy --locked -p isochrone-embedded -- -D warnings
   row arm64 180 nothing .ci/platforms arm64
   row macos 90 nothing .ci/platforms macos
@@ -249,6 +249,9 @@ isolated() {
 fuzzer() { isolated "sql/$1" --nodes 3 --seed "$seed" "${@:2}"; }
 
 simulate() { "$ISOCHRONE_BIN" sim "$@"; }
+
+# Bugs cannot be injected into a release build, which ISOCHRONE_BIN may name.
+bug_bank() { "$CARGO_TARGET_DIR/debug/isochrone" sim --bug all; }
 
 examples() {
   debian kcat kcat
