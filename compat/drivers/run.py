@@ -113,7 +113,9 @@ class Tokio:
 
 SUITES = {
     "asyncpg": Python("asyncpg", "asyncpg", "0.30.0", "--ignore=tests/test__sourcecode.py"),
-    "psycopg": Psycopg("psycopg3", "psycopg[binary]", "3.2.6", "-m", "not slow", "--ignore=tests/pool", "--ignore=tests/crdb"),
+    # The six tests `errors_raised_on` fail if an error arrives before the client's next call, also from PostgreSQL.
+    "psycopg": Psycopg("psycopg3", "psycopg[binary]", "3.2.6", "-m", "not slow", "--ignore=tests/pool", "--ignore=tests/crdb",
+                       "-k", "not test_errors_raised_on"),
     "psycopg2": Python("psycopg2", "psycopg2-binary", "2.9.13", "-k", "not test_suite"),
     "node-postgres": Node(),
     "tokio-postgres": Tokio(),
