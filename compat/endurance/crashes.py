@@ -137,6 +137,15 @@ def await_collector(machines: Machines, counter: str, least_bytes: int) -> list[
     return []
 
 
+def read_thinned() -> list[tuple[int, bytes]]:
+    """Reads in pages, because one scan could outlast the table's old versions (72000)."""
+    rows: list[tuple[int, bytes]] = []
+    query = "SELECT id, body FROM thinned WHERE id > {} ORDER BY id LIMIT 1000"
+    while page := loads.rows(query.format(rows[-1][0] if rows else -1)):
+        rows += page
+    return rows
+
+
 def strike_collectors(machines: Machines, cuts: int) -> None:
     """Gives the collectors work by deleting seven rows of eight. The others must survive."""
     brokers.sql("SET CLUSTER SETTING constraints = '[-zone=z4]'")
@@ -162,8 +171,7 @@ def strike_collectors(machines: Machines, cuts: int) -> None:
         time.sleep(random.uniform(0, 0.01))
         machines.strike(victims, cuts_power=True)
         machines.start(*victims)
-        is_whole = loads.rows("SELECT id, body FROM thinned ORDER BY id") == kept
-        check(f"{len(kept)} rows survive a power cut while a collector {work}", is_whole)
+        check(f"{len(kept)} rows survive a power cut while a collector {work}", read_thinned() == kept)
         machines.check_replicas()
 
 
