@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import psycopg
+from confluent_kafka import KafkaException, TopicPartition
 from nodes import NODES, brokers, http
 
 from harness.checks import (
@@ -180,6 +181,43 @@ class Records(Load):
             first = max(0, end - self.KEPT_BYTES // self.RECORD_BYTES * 9 // 10)
             wrong = [n for n in {*range(first, end), *found} if n >= end or found.get(n) != self.value(n)]
             check(f"topic {topic} has the last of its {end} records", not wrong, wrong)
+
+
+class Group(Load):
+    """Reads the events of `Transfers` in a consumer group, and commits its offsets."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.seen: set[int] = set()
+        self.committed: collections.Counter[int] = collections.Counter()
+        self.client = brokers.consumer("auditors", fetch_wait_max_ms=50)
+        self.client.subscribe(["transfers"])
+
+    def step(self) -> None:
+        events = [message for message in self.client.consume(1000, 0.1) if not message.error()]
+        if not events:
+            raise CommandFailure("no event has come")
+        repeated = [event.offset() for event in events if event.offset() < self.committed[event.partition()]]
+        require("events have come again after their offsets were committed", not repeated, repeated)
+        self.seen.update(int(event.value()) for event in events)
+        ends = {event.partition(): event.offset() + 1 for event in events}
+        try:
+            offsets = [TopicPartition("transfers", *end) for end in ends.items()]
+            for answer in self.client.commit(offsets=offsets, asynchronous=False):
+                if not answer.error:
+                    self.committed[answer.partition] = answer.offset
+        except KafkaException as error:
+            raise CommandFailure(str(error)) from None
+
+    def verify(self) -> None:
+        ledger = {number for (number,) in rows("SELECT id FROM ledger")}
+        with contextlib.closing(self.client):
+            with repeating(self.attempt):
+                within(60, lambda: self.seen >= ledger)
+            stored = self.client.committed([TopicPartition("transfers", n) for n in self.committed], 60)
+        check(f"the group has read all {len(ledger)} events", self.seen == ledger, self.seen ^ ledger)
+        lost = [each for each in stored if each.offset < self.committed[each.partition]]
+        check("the group has the offsets that it has committed", stored and not lost, lost)
 
 
 class Keys(Load):

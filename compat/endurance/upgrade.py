@@ -1,14 +1,16 @@
 #!/usr/bin/env python3
-"""Upgrades three nodes under load, rolls them back, upgrades them again and finishes, while a slot is read.
+"""Upgrades three nodes under load, rolls them back, upgrades them again and finishes.
 
     ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone compat/endurance/upgrade.py
 
 ISOCHRONE_BEFORE names the binary of the previous release. Each node is drained and stopped as the manual says.
-Afterwards the shards that size has split must regroup, and topics and keys join the load.
+The load has transfers, a slot, a producer, a consumer group and keys. After the upgrade, the shards that size has
+split must regroup. If the previous release lacks topics and keys, the producer and the keys begin only then.
 Needs iproute2, confluent-kafka and psycopg.
 """
 
 import argparse
+import functools
 import os
 from pathlib import Path
 
@@ -17,13 +19,19 @@ from nodes import NODES, Nodes, brokers
 
 from harness.checks import check, within
 from harness.nodes import BINARY
+from harness.processes import run
 
 STEPS = 30
 
 
+@functools.cache
+def has_topics_and_keys(release: Path) -> bool:
+    return "--etcd" in run(release, "start", "--help")
+
+
 def choose(nodes: Nodes, release: Path) -> None:
-    """The release that starts from now on. Only the new one serves topics and keys."""
-    nodes.binary, nodes.services = release, ["kafka", "etcd"] if release == BINARY else []
+    """The release that starts from now on."""
+    nodes.binary, nodes.services = release, ["kafka", "etcd"] if has_topics_and_keys(release) else []
 
 
 def roll(nodes: Nodes, release: Path, work: list[loads.Load]) -> None:
@@ -55,16 +63,22 @@ def main(_: argparse.Namespace) -> None:
     nodes, old = Nodes(3), Path(os.environ["ISOCHRONE_BEFORE"]).resolve()
     choose(nodes, old)
     with brokers.workspace(), nodes:
-        work = [loads.Transfers(publishes=False), loads.Slot()]
+        from_the_start = has_topics_and_keys(old)
+        work = [loads.Transfers(publishes=from_the_start), loads.Slot()]
+        if from_the_start:
+            work += [loads.Records(), loads.Group(), loads.Keys()]
         loads.sql("SET CLUSTER SETTING range_max_bytes = '2MB'")
         with loads.running(work):
             for release in BINARY, old, BINARY:
                 roll(nodes, release, work)
             nodes.operate("upgrade", "finish")
             regroup()
-            added = [loads.Records(), loads.Keys()]
-            with loads.running(added):
-                roll(nodes, BINARY, work + added)
+            if from_the_start:
+                roll(nodes, BINARY, work)
+            else:
+                added = [loads.Records(), loads.Keys()]
+                with loads.running(added):
+                    roll(nodes, BINARY, work + added)
         nodes.check_replicas()
 
 
