@@ -432,7 +432,7 @@ impl Cluster {
             Call::SplitOff(keys, epoch) => encode(self.split_off_here(keys, epoch).await),
             Call::Halve(keys, epoch) => encode(self.halve_here(keys, epoch).await),
             Call::Holders(key) => encode(self.holders_here(&key).await),
-            Call::SplitAt(key) => encode(self.split_for_zone(key).await),
+            Call::SplitAt(key) => encode(self.split_and_report(key, "zone").await),
             Call::Flush => encode(self.flush().await),
             Call::Expect(shard) => {
                 if shard.ranges.iter().all(|range| shards.ranges(range).is_empty()) {

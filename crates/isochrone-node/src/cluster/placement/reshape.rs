@@ -133,10 +133,10 @@ impl Cluster {
         self.split_off_here(keys, epoch).await.inspect(|()| self.report_split(id, "repair"))
     }
 
-    /// Splits empty pinned keys from others, without a boundary that would keep the halves apart.
-    pub(in crate::cluster) async fn split_for_zone(&self, at: Key) -> Result<(), Error> {
+    /// Splits at a key, without a boundary that would keep the halves apart.
+    pub(in crate::cluster) async fn split_and_report(&self, at: Key, why: &'static str) -> Result<(), Error> {
         if let Some(shard) = self.split_here(Cut::At(at)).await? {
-            self.report_split(shard, "zone");
+            self.report_split(shard, why);
         }
         Ok(())
     }
@@ -194,10 +194,8 @@ impl Cluster {
                 else {
                     continue;
                 };
-                if tried("a split", self.within(WORK_WAIT_MAX, self.split_here(Cut::At(at.clone()))).await)
-                    .is_some()
-                {
-                    self.report_split(shard.id(), why);
+                let split = self.within(WORK_WAIT_MAX, self.split_and_report(at.clone(), why));
+                if tried("a split", split.await).is_some() {
                     sizes.waiting.extend(shards.of_key(&at).map(|right| right.id()));
                 }
                 sizes.waiting.insert(shard.id());
