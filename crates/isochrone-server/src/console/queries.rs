@@ -71,7 +71,8 @@ static QUERIES: [Query; 11] = [
         title: "Tables of this database",
         columns: &[
             ("table", "schemaname || '.' || relname"),
-            ("estimated rows", "n_live_tup"),
+            // A table that has not been sampled has 0, and would look empty.
+            ("estimated rows", "nullif(n_live_tup, 0)"),
             ("full scans", "seq_scan"),
             ("index scans", "idx_scan"),
             ("rows written", "n_tup_ins + n_tup_upd + n_tup_del"),

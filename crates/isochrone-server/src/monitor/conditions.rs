@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use isochrone_api::doctor::NODE_NOT_SERVING;
 use isochrone_base::NodeId;
+use isochrone_base::sync::lock;
 use isochrone_env::os::tick;
 use isochrone_node::Node;
-use isochrone_node::history::Subject;
+use isochrone_node::history::{Event, Subject};
 
 use super::Monitor;
 use super::links::faulty_links;
@@ -25,14 +26,31 @@ struct Watch {
     seen_last: BTreeSet<String>,
     /// Those whose beginning was recorded, and its subject.
     begun: BTreeMap<String, Subject>,
+    /// The sentence for the end of the problems that an earlier process has left open, if there are any.
+    inherited: Option<String>,
 }
 
 impl Watch {
+    /// Goes on from the events that this node has recorded before.
+    fn after(earlier: &[Event], id: NodeId) -> Watch {
+        let end = format!("The problems that node {id} saw before its restart have ended.");
+        let open = earlier.iter().fold(0_usize, |open, event| match event.subject {
+            Subject::Problem => open + 1,
+            Subject::Recovery if event.text == end => 0,
+            Subject::Recovery => open.saturating_sub(1),
+            Subject::Node | Subject::Shard => open,
+        });
+        Watch { inherited: (open > 0).then_some(end), ..Watch::default() }
+    }
+
     /// The events that follow from another look.
     fn advance(&mut self, found: Conditions) -> Vec<(Subject, String)> {
         let ended = self.begun.extract_if(.., |end, _| !found.contains_key(end));
         let of_end = |subject| if subject == Subject::Problem { Subject::Recovery } else { subject };
         let mut events = Vec::from_iter(ended.map(|(end, subject)| (of_end(subject), end)));
+        if found.values().all(|(subject, _)| *subject != Subject::Problem) {
+            events.extend(self.inherited.take().map(|end| (Subject::Recovery, end)));
+        }
         let seen_before = std::mem::replace(&mut self.seen_last, found.keys().cloned().collect());
         for (end, beginning) in found {
             if seen_before.contains(&end) && self.begun.insert(end, beginning.0).is_none() {
@@ -46,7 +64,9 @@ impl Watch {
 impl Monitor {
     /// Never ends.
     pub(super) async fn watch_conditions(&self, node: &Node) {
-        let mut watch = Watch::default();
+        let own =
+            lock(&node.cluster.history).nodes.get(&node.id).map(|own| Watch::after(&own.events, node.id));
+        let mut watch = own.unwrap_or_default();
         loop {
             tick(LOOK_EVERY).await;
             let (cluster, heard) = (&node.cluster, node.cluster.peers());
@@ -118,6 +138,8 @@ fn end_of_problem(alert: &str, id: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use isochrone_node::history::History;
+
     use super::*;
 
     #[test]
@@ -129,5 +151,27 @@ mod tests {
         });
         let (begins, ends) = ((Subject::Problem, "slow by 3".into()), (Subject::Recovery, "over".into()));
         assert_eq!(events, [None, None, None, Some(begins), None, Some(ends), None]);
+    }
+
+    #[test]
+    fn problems_of_an_earlier_process_end_once() {
+        let (id, mut history) = (NodeId(1), History::default());
+        let mut run = |looks: &[bool]| {
+            history.record(id, 0, Subject::Node, "Started.".into());
+            let (mut watch, mut texts) = (Watch::after(&history.nodes[&id].events, id), Vec::new());
+            for is_faulty in looks {
+                let found = is_faulty.then(|| ("Over.".to_owned(), (Subject::Problem, "Faulty.".to_owned())));
+                for (subject, text) in watch.advance(found.into_iter().collect()) {
+                    history.record(id, 0, subject, text.clone());
+                    texts.push(text);
+                }
+            }
+            texts.join(" ")
+        };
+        assert_eq!(run(&[true, true, false]), "Faulty. Over.");
+        assert_eq!(run(&[false, true, true]), "Faulty.");
+        assert_eq!(run(&[true, true]), "Faulty.");
+        assert_eq!(run(&[true, false, false]), "The problems that node 1 saw before its restart have ended.");
+        assert_eq!(run(&[false]), "");
     }
 }

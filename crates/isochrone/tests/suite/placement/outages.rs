@@ -176,6 +176,19 @@ async fn one_restarted_node_has_the_graphs_and_events_of_all() {
     nodes.listens(1).await;
     nodes.shows(1, "/timeline", &[events[0], events[1], "Node 1 is stopping."]).await;
     nodes.shows(1, "/", &["Clients are affected.", "</b> node 2<", "</b> node 3<"]).await;
+
+    (2..=3).for_each(|node| _ = nodes.spawn(node));
+    nodes.shows(1, "/timeline", &["The problems that node 1 saw before its restart have ended."]).await;
+}
+
+#[tokio::test]
+async fn an_automatic_split_is_an_event_and_is_counted() {
+    let nodes = Nodes::start(3).await;
+    nodes.sql(1, "CREATE TABLE a (k int PRIMARY KEY); CREATE TABLE b (k int PRIMARY KEY)").await;
+    nodes.sql(1, "ALTER TABLE b CONFIGURE ZONE USING num_replicas = 1").await;
+    nodes.shows(1, "/timeline", &["was split (reason: zone)."]).await;
+    let metrics = String::from_iter((1..=3).map(|node| http_get(nodes.addresses(node)[1], "/metrics").1));
+    assert!(metrics.contains("\nisochrone_placement_splits_total{by=\"zone\"} "), "{metrics}");
 }
 
 #[tokio::test]
