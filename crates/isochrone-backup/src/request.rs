@@ -180,10 +180,12 @@ impl Request<'_> {
             Kind::Restore | Kind::Verify => "",
         };
         if !holds.is_empty() {
-            return Err(Error::invalid_parameter(format!(
-                "\"{}\" holds the backups of {holds}",
-                job.location
-            )));
+            let error =
+                Error::invalid_parameter(format!("\"{}\" holds the backups of {holds}", job.location));
+            return Err(match job.options.source.is_empty() {
+                true => error,
+                false => error.with_hint("Leave out the option database, which is for backups of a cluster."),
+            });
         }
         Ok((Job { archive: manifest.id, ..job }, manifest))
     }

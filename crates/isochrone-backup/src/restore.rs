@@ -24,7 +24,7 @@ use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Error, SqlState, upgrade};
+use isochrone_types::{Datum, EPOCH_2000_US, Error, Settings, SqlState, Type, text, upgrade};
 
 use crate::archive::{CLUSTER, File, Layer};
 use crate::attempt::{Attempt, clear, taken_away};
@@ -115,10 +115,20 @@ fn layers_for(layers: &[Layer], ts: Timestamp) -> Result<&[Layer], Error> {
         layers.chunk_by(|_, next| !next.full).map(|chain| (chain[0].upto, chain[chain.len() - 1].upto, chain))
     };
     let Some((.., chain)) = chains().rfind(|(from, to, _)| (*from..=*to).contains(&ts)) else {
-        let covered = Vec::from_iter(chains().map(|(from, to, _)| format!("{from} to {to}"))).join(", ");
-        return Err(Error::invalid_parameter(format!("the backups do not cover {ts}, but: {covered}")));
+        let spans =
+            Vec::from_iter(chains().map(|(from, to, _)| format!("from {} to {}", utc(from), utc(to))));
+        let covered = match &spans[..] {
+            [] => "none is complete".into(),
+            spans => format!("they cover the time {}", spans.join(", and ")),
+        };
+        return Err(Error::invalid_parameter(format!("the backups do not cover {}: {covered}", utc(ts))));
     };
     Ok(&chain[..=chain.partition_point(|layer| layer.upto < ts)])
+}
+
+fn utc(ts: Timestamp) -> String {
+    let time = Datum::Timestamptz(ts.micros() as i64 - EPOCH_2000_US);
+    text::to_text(&time, &Type::Timestamptz(None), &Settings::default())
 }
 
 impl Attempt {

@@ -33,10 +33,15 @@ async fn every_moment_between_backups_comes_back() {
         assert_eq!(answer(&restored, &state).await, *expected);
     }
     assert_eq!(answer(&client, &format!("RESTORE DATABASE isochrone FROM {from}")).await, "42P04");
-    assert_eq!(
-        answer(&client, &format!("RESTORE DATABASE d FROM {from} AS OF SYSTEM TIME '-1h'")).await,
-        "22023"
-    );
+    let refusal = async |clause: &str| {
+        let error =
+            client.batch_execute(&format!("RESTORE DATABASE d FROM {from} {clause}")).await.unwrap_err();
+        assert_eq!(error.code().unwrap().code(), "22023");
+        error.as_db_error().unwrap().to_string()
+    };
+    let early = refusal("AS OF SYSTEM TIME '2020-02-03 04:05:06+00'").await;
+    assert!(early.contains("do not cover 2020-02-03 04:05:06+00: they cover the time from 20"), "{early}");
+    assert!(refusal("WITH database = 'isochrone'").await.contains("Leave out the option database"));
 
     let (_dir, _server, other) = start().await;
     let restore = format!("RESTORE DATABASE isochrone FROM {from}");
