@@ -89,9 +89,18 @@ pub(crate) async fn cancel_job(session: &mut Session, id: u64) -> Result<&'stati
     if session.ctx.frontend.exports.cancel(id, &error).await? {
         return Ok(tag);
     }
-    match isochrone_ddl::bulk::online::Record::find(store, id).await? {
-        Some(rewrite) => rewrite.abort(store, &error).await.map(|_| tag),
-        None => isochrone_backup::job::Job::fail(store, id, &error).await.map(|_| tag),
+    if let Some(rewrite) = isochrone_ddl::bulk::online::Record::find(store, id).await? {
+        return rewrite.abort(store, &error).await.map(|_| tag);
+    }
+    match isochrone_backup::job::Job::fail(store, id, &error).await {
+        Err(missing) if missing.sqlstate == SqlState::UNDEFINED_OBJECT => {
+            let jobs = session.ctx.db.jobs().list().await?;
+            Err(jobs.iter().find(|job| job.id == id).map_or(missing, |job| {
+                let message = format!("job {id} is a {}, which cannot be canceled", job.kind);
+                Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Drop it instead.")
+            }))
+        }
+        failed => failed.map(|_| tag),
     }
 }
 

@@ -44,6 +44,13 @@ async fn records_offsets_and_settings_are_restored() {
     until(&sql, "SELECT count(DISTINCT key) FROM topics.c", "2001").await;
     let truncations = r#"SELECT "offset" FROM topics.c WHERE value_text::jsonb ->> 'op' = 't'"#;
     assert_eq!(answer(&sql, truncations).await, "2000");
+
+    run(&sql, &format!("RESTORE DATABASE copy FROM '{into}' WITH database = 'isochrone'")).await;
+    let jobs = "FROM isochrone.jobs WHERE kind = 'change topic'";
+    let names = format!("SELECT string_agg(description, '; ' ORDER BY description) {jobs}");
+    assert_eq!(answer(&sql, &names).await, "c; c in database copy");
+    let id = answer(&sql, &format!("SELECT min(id) {jobs}")).await;
+    assert_eq!(answer(&sql, &format!("CANCEL JOB {id}")).await, "42809");
 }
 
 #[tokio::test]
