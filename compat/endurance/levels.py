@@ -8,19 +8,36 @@ until its nodes have compacted. The upgrade is never finished. Needs iproute2, c
 """
 
 import argparse
+import contextlib
 import hashlib
 import os
 import random
 import struct
 from pathlib import Path
+from typing import Any
 
 import loads
+import psycopg
 from nodes import NODES, Nodes, brokers, storage_metrics
 
 from harness.checks import check, until
 from harness.nodes import BINARY
 
 ROW_BYTES, RECORD_BYTES, STATEMENT_ROWS = 10_000, 20_000, 50
+KEYS = 1 << 16
+# Old versions are kept for a second, which a statement over the whole table could outlast.
+PAGES = [f"id >= {first} AND id < {first + 1024}" for first in range(0, KEYS, 1024)]
+
+
+def run(statement: str) -> list[Any]:
+    """Repeats the statement if a pause has cost it its snapshot (72000)."""
+
+    def attempt() -> list[list[Any]] | None:
+        with contextlib.suppress(psycopg.errors.SnapshotTooOld):
+            return [loads.sql(statement)]
+        return None
+
+    return until(statement[:80], attempt)[0]
 
 
 def levels_in_use(node: int) -> int:
@@ -49,16 +66,17 @@ class Data:
     def insert(self, table: str, count: int) -> dict[int, str]:
         digests: dict[int, str] = {}
         for _ in range(count // STATEMENT_ROWS):
-            rows = {self.random.randrange(1 << 16): self.random.randbytes(ROW_BYTES) for _ in range(STATEMENT_ROWS)}
+            rows = {self.random.randrange(KEYS): self.random.randbytes(ROW_BYTES) for _ in range(STATEMENT_ROWS)}
             values = ", ".join(f"({key}, '\\x{body.hex()}')" for key, body in rows.items())
-            loads.rows(f"INSERT INTO {table} VALUES {values} ON CONFLICT (id) DO UPDATE SET body = excluded.body")
+            run(f"INSERT INTO {table} VALUES {values} ON CONFLICT (id) DO UPDATE SET body = excluded.body")
             digests |= {key: hashlib.md5(body).hexdigest() for key, body in rows.items()}
         return digests
 
     def change(self, rows: int) -> None:
         self.rows |= self.insert("kept", rows)
         gone = self.random.randrange(7)
-        loads.rows(f"DELETE FROM kept WHERE id % 7 = {gone}")
+        for page in PAGES:
+            run(f"DELETE FROM kept WHERE {page} AND id % 7 = {gone}")
         self.rows = {key: digest for key, digest in self.rows.items() if key % 7 != gone}
         for _ in range(200):
             value = self.random.randbytes(RECORD_BYTES)
@@ -70,10 +88,10 @@ class Data:
         loads.sql("PURGE DROPPED TABLES")
 
     def verify(self, who: str) -> None:
-        rows = dict(loads.rows("SELECT id, md5(body) FROM kept"))
+        rows = dict(row for page in PAGES for row in run(f"SELECT id, md5(body) FROM kept WHERE {page}"))
         check(f"{who} reads all {len(self.rows)} rows", rows == self.rows)
         query = 'SELECT md5(value) FROM topics.events ORDER BY "offset"'
-        until(f"{who} reads all records", lambda: [digest for (digest,) in loads.rows(query)] == self.records)
+        until(f"{who} reads all records", lambda: [digest for (digest,) in run(query)] == self.records)
 
 
 def main(_: argparse.Namespace) -> None:
