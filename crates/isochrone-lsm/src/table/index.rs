@@ -147,7 +147,7 @@ impl Summary {
     pub(super) fn of(index: &[u8], offset: u64, shape: Shape, data_bytes: u64) -> Option<Summary> {
         let all = entries(index)?;
         let end = all.iter().try_fold(0, |end, entry| (entry.place.start == end).then_some(entry.place.end));
-        end.filter(|end| *end == data_bytes && !all.is_empty())?;
+        end.filter(|end| *end == data_bytes && *end > 0)?;
         let (pages, mut start) = (|| all.chunks(shape.page_blocks), 0);
         let place = |page: &[Entry]| {
             let last = &page[page.len() - 1];
@@ -230,6 +230,11 @@ mod tests {
     /// Some have more in common than a head holds.
     fn key() -> impl Strategy<Value = Vec<u8>> {
         (0..3usize, vec(0..3u8, 0..4)).prop_map(|(heads, rest)| [vec![1; heads * 17], rest].concat())
+    }
+
+    #[test]
+    fn an_index_of_empty_blocks_is_malformed() {
+        assert!(Summary::of(&[0; 5], 0, Shape { page_blocks: 2, block_bytes_min: 0 }, 0).is_none());
     }
 
     proptest! {
