@@ -475,6 +475,8 @@ fi
 
 source .ci/lib.sh
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} NEXTEST_PROFILE=soak
+# The seed replays a failure, and a saved case would change the tree under test.
+export PROPTEST_DISABLE_FAILURE_PERSISTENCE=1
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1 DO_NOT_TRACK=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 export npm_config_audit=false npm_config_fund=false npm_config_update_notifier=false
 chosen=$1
