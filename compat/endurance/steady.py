@@ -6,7 +6,7 @@
 The load has transfers, a queue, topics, keys, the consumer of a slot, and a backup every minute. Old versions
 are kept for a twelfth of the run. Level means that the last three tenths are at most a quarter, and a constant,
 above the third to the fifth: by their peaks for memory and disk, and by p50 and p99 for latency. It needs the
-machine alone, iproute2, confluent-kafka and psycopg.
+machine alone or a constant share of it, iproute2, confluent-kafka and psycopg.
 """
 
 import argparse
