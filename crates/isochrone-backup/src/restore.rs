@@ -24,7 +24,7 @@ use isochrone_kv::{KvTxn, Lock, Sorter, TxnOptions, counter_value};
 use isochrone_plan::bind::formula::fixed_settings;
 use isochrone_plan::index_codec::IndexCodec;
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, EPOCH_2000_US, Error, Settings, SqlState, Type, text, upgrade};
+use isochrone_types::{Error, Settings, SqlState, Type, text, upgrade};
 
 use crate::archive::{CLUSTER, File, Layer};
 use crate::attempt::{Attempt, clear, taken_away};
@@ -127,8 +127,7 @@ fn layers_for(layers: &[Layer], ts: Timestamp) -> Result<&[Layer], Error> {
 }
 
 fn utc(ts: Timestamp) -> String {
-    let time = Datum::Timestamptz(ts.micros() as i64 - EPOCH_2000_US);
-    text::to_text(&time, &Type::Timestamptz(None), &Settings::default())
+    text::to_text(&ts.into(), &Type::Timestamptz(None), &Settings::default())
 }
 
 impl Attempt {

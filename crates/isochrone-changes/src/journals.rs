@@ -17,10 +17,10 @@ use isochrone_gateway::journal::Entry;
 use isochrone_kv::buffer::{Head, Stream};
 use isochrone_kv::changes::WindowRequest;
 use isochrone_log::journal::{self, Checkpoint};
-use isochrone_log::lsn::{Lsn, time_of};
+use isochrone_log::lsn::Lsn;
 use isochrone_log::origins::Origin;
 use isochrone_log::windows::{SharedWindow, SharedWindows};
-use isochrone_types::Error;
+use isochrone_types::{Error, time_of};
 
 use crate::event::{Scope, Wanted, changed_catalog, gone};
 use crate::parts::Parts;

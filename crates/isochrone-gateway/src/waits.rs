@@ -14,11 +14,11 @@ pub(crate) mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use isochrone_base::{NodeId, Timestamp, TxnId, bank};
+use isochrone_base::{NodeId, TxnId, bank};
 use isochrone_kv as kv;
 use isochrone_kv::wait_graph::{self, Edges, Reach, WaitGraph};
 use isochrone_sched::{self as sched, Activity, SessionEntry, State};
-use isochrone_types::{EPOCH_2000_US, Error, SqlState};
+use isochrone_types::{Error, SqlState, time_of};
 
 pub(crate) use self::detector::Detector;
 use crate::advisory::Tag;
@@ -241,7 +241,7 @@ pub(crate) fn locks_here(db: &Database) -> Result<Vec<Lock>, String> {
         object: Object::Relation { database: entry.relation.database, oid: entry.relation.oid },
         pid: entry.pid,
         mode: entry.mode.name().to_string(),
-        waiting_since: (!entry.granted).then(|| since_2000(entry.since)),
+        waiting_since: (!entry.granted).then(|| time_of(entry.since)),
     };
     // A strong lock is at every gateway; that of its session knows whether it is granted at all of them.
     let tables = db.locks().list().into_iter().filter(|entry| db.sessions().get(entry.pid).is_some());
@@ -255,11 +255,7 @@ pub(crate) async fn report(db: &Database, of: Option<i32>) -> Result<Report, kv:
     let tables = db.locks().waits().into_iter().filter(|entry| of.is_none_or(|pid| pid == entry.pid));
     waits.extend(tables.map(|LockEntry { pid, ticket, since, holders, mut ahead, .. }| {
         ahead.truncate(EARLIER_MAX);
-        Wait { pid, kind: Kind::Table, ticket, since: since_2000(since), holders, earlier: ahead }
+        Wait { pid, kind: Kind::Table, ticket, since: time_of(since), holders, earlier: ahead }
     }));
     Ok(Report { members: db.sessions().list().iter().map(Member::of).collect(), waits })
-}
-
-fn since_2000(ts: Timestamp) -> i64 {
-    ts.micros() as i64 - EPOCH_2000_US
 }

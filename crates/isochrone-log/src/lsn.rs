@@ -36,8 +36,3 @@ pub fn parse_lsn(text: &str) -> Option<Timestamp> {
     let half = |digits| u32::from_str_radix(digits, 16).ok().map(u64::from);
     Some(Timestamp(half(high)? << 32 | half(low)?))
 }
-
-/// Microseconds since 2000, as PostgreSQL counts.
-pub fn time_of(ts: Timestamp) -> i64 {
-    ts.micros() as i64 - isochrone_types::EPOCH_2000_US
-}

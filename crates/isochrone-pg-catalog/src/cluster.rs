@@ -7,7 +7,7 @@ use isochrone_base::keyspace::table_of;
 use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{Bool, Int4, Int8, Null};
 use isochrone_types::store_error::kv_error;
-use isochrone_types::{Datum, EPOCH_2000_US, Interval};
+use isochrone_types::{Datum, Interval};
 
 use crate::{Rows, Source, keys};
 
@@ -103,10 +103,6 @@ pub(crate) async fn shards(s: &Source<'_>) -> Rows {
     Ok(out)
 }
 
-pub(crate) fn moment(ts: isochrone_base::Timestamp) -> Datum {
-    Datum::Timestamptz(ts.micros() as i64 - EPOCH_2000_US)
-}
-
 pub(crate) fn span(micros: i64) -> Datum {
     Datum::Interval(Interval { months: 0, days: 0, micros })
 }
@@ -139,7 +135,7 @@ pub(crate) async fn nodes(s: &Source<'_>) -> Rows {
             Datum::text(n.sql_address),
             Bool(n.live),
             count(n.epoch),
-            n.expires.map_or(Null, moment),
+            n.expires.map_or(Null, Datum::from),
             Int4(n.leaders as i32),
             Int4(replicas),
             Bool(n.draining),
@@ -182,7 +178,7 @@ pub(crate) async fn transactions(s: &Source<'_>) -> Rows {
                 Datum::text(x.state),
                 Int4(x.pieces as i32),
                 x.anchor.map_or(Null, |a| count(a.0)),
-                x.started.map_or(Null, moment),
+                x.started.map_or(Null, Datum::from),
                 x.started.map_or(Null, |ts| span(age(ts))),
             ]
         })

@@ -12,7 +12,7 @@ use isochrone_sched::SessionEntry;
 use isochrone_types::Datum::{self, Bool, Int4, Null};
 use isochrone_types::store_error::kv_error;
 
-use crate::cluster::{count, moment, span};
+use crate::cluster::{count, span};
 use crate::{Row, Rows, Source, keys};
 
 /// The sessions that have a transaction, by its id.
@@ -44,7 +44,7 @@ pub(crate) async fn row_locks(s: &Source<'_>) -> Rows {
             Int4(l.gateway.0 as i32),
             Datum::text(mode_words(l.mode)),
             Bool(l.waiting_since.is_none()),
-            l.waiting_since.map_or(Null, moment),
+            l.waiting_since.map_or(Null, Datum::from),
             l.waiting_since.map_or(Null, |since| span(now.micros().saturating_sub(since.micros()) as i64)),
             pids.get(&l.txn).map_or(Null, |pid| Int4(*pid)),
         ]
@@ -95,7 +95,7 @@ fn tuple_locks(s: &Source<'_>, locks: Vec<LockRow>, pids: &BTreeMap<TxnId, i32>)
         row!(s; locktype: "tuple", database: database, relation: oid, page: (hash >> 33) as i32,
             tuple: (hash & 0x7fff) as i16, virtualtransaction: l.txn.to_string(),
             pid: pids.get(&l.txn).copied(), mode: mode_words(l.mode), granted: l.waiting_since.is_none(),
-            fastpath: false, waitstart: l.waiting_since.map(moment))
+            fastpath: false, waitstart: l.waiting_since.map(Datum::from))
     };
     locks.into_iter().map(row).collect()
 }

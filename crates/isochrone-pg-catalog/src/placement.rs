@@ -8,7 +8,7 @@ use isochrone_types::Datum::{Bool, Float8, Int4, Null};
 use isochrone_types::store_error::kv_error;
 use isochrone_types::{Datum, Error};
 
-use crate::cluster::{count, moment};
+use crate::cluster::count;
 use crate::{Rows, Source, keys};
 
 /// Rows of `isochrone.hot_shards`.
@@ -135,7 +135,7 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
                 at.shard.0,
                 format!("shard {} to {}: {}", at.shard, list(&target.voters), target.reason.words()),
                 Float8(fraction),
-                moment(target.since),
+                target.since.into(),
             );
         }
         if *merging {
@@ -174,9 +174,6 @@ pub(crate) async fn dropped_tables(s: &Source<'_>) -> Rows {
     let (db, databases) = (s.db, s.names.databases());
     let Some(placement) = db.store().placement() else { return Ok(Vec::new()) };
     let settings = placement.settings().await.map_err(kv_error)?;
-    let time = |ts: isochrone_base::Timestamp| {
-        Datum::Timestamptz(ts.micros() as i64 - isochrone_types::EPOCH_2000_US)
-    };
     let row = |table: Dropped| {
         let database = databases.iter().find(|(_, oid)| *oid == table.database).map(|(name, _)| &**name);
         let (as_of, expiry) = (table.at.prev().to_string(), table.expiry(&db.cleanup, &settings));
@@ -184,9 +181,9 @@ pub(crate) async fn dropped_tables(s: &Source<'_>) -> Rows {
             database.into(),
             table.schema.into(),
             table.name.into(),
-            time(table.at),
+            table.at.into(),
             as_of.into(),
-            time(expiry),
+            expiry.into(),
         ]
     };
     Ok(Dropped::all(&**db.store()).await?.into_iter().map(row).collect())

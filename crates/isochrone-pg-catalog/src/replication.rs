@@ -4,7 +4,7 @@ use isochrone_base::Timestamp;
 use isochrone_catalog::publication::listed;
 use isochrone_gateway::subscription::{Subscription, UNCOPIED};
 use isochrone_jobs::JobStatus;
-use isochrone_log::lsn::{lsn_datum, time_of};
+use isochrone_log::lsn::lsn_datum;
 use isochrone_log::slots::Slot;
 use isochrone_types::{Datum, Interval, Type, text};
 
@@ -175,7 +175,7 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
             description.datum(),
             job.state.datum(),
             Datum::Float8(job.fraction),
-            Datum::Timestamptz(time_of(job.started)),
+            job.started.into(),
             Some(private(job.error)).filter(|e| !e.is_empty()).datum(),
         ]
     };

@@ -551,6 +551,11 @@ impl<T: Into<Datum>> From<Option<T>> for Datum {
         v.map_or(Datum::Null, Into::into)
     }
 }
+impl From<isochrone_base::Timestamp> for Datum {
+    fn from(v: isochrone_base::Timestamp) -> Datum {
+        Datum::Timestamptz(crate::time_of(v))
+    }
+}
 impl From<Numeric> for Datum {
     fn from(v: Numeric) -> Datum {
         Datum::Numeric(v)

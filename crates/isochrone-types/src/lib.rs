@@ -80,3 +80,8 @@ pub use types::{Category, IntervalFields, IntervalModifier, Type};
 
 /// Microseconds from 1970 to 2000, where PostgreSQL's time begins.
 pub const EPOCH_2000_US: i64 = scalars::datetime::EPOCH_SECONDS * 1_000_000;
+
+/// The time of a timestamp in microseconds since 2000, as PostgreSQL counts.
+pub fn time_of(ts: isochrone_base::Timestamp) -> i64 {
+    ts.micros() as i64 - EPOCH_2000_US
+}

@@ -14,12 +14,12 @@ use std::time::Duration;
 
 use isochrone_env::Timer;
 use isochrone_kv::wait_graph::is_due;
-use isochrone_types::{Error, SqlState};
+use isochrone_types::{Error, SqlState, time_of};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::cycles::{Remedy, remedies};
-use super::{Graph, Kind, gather, since_2000};
+use super::{Graph, Kind, gather};
 use crate::database::Database;
 
 /// The time between two rounds.
@@ -48,7 +48,7 @@ async fn run(db: Weak<Database>, wait_began: Arc<Notify>, timer: Arc<dyn Timer>)
             timer.sleep(ROUND).await;
             let Some(db) = db.upgrade() else { return };
             let (now, tables) = (now(&db), db.locks().waiting_since());
-            let began = tables.into_iter().map(since_2000).chain(db.advisory().waiting_since());
+            let began = tables.into_iter().map(time_of).chain(db.advisory().waiting_since());
             let ages = Vec::from_iter(began.map(|since| Duration::from_micros((now - since).max(0) as u64)));
             if ages.is_empty() {
                 break;
@@ -62,7 +62,7 @@ async fn run(db: Weak<Database>, wait_began: Arc<Notify>, timer: Arc<dyn Timer>)
 
 /// Waits for tables are timed by the store's clock, which may be ahead of the wall clock.
 fn now(db: &Database) -> i64 {
-    db.now().max(since_2000(db.store().now()))
+    db.now().max(time_of(db.store().now()))
 }
 
 async fn end_deadlocks(db: &Database) {

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use isochrone_backup::schedule::{self, Schedule};
 use isochrone_backup::{Exported, JobSession, Listed, Request, Rewind};
-use isochrone_base::Timestamp;
 use isochrone_changes::Consumer;
 use isochrone_gateway::dropped::{self, Dropped};
 use isochrone_kv::BoxFuture;
 use isochrone_syntax::ast::{Backup, BackupTask, Expr, ExprKind, Literal, ObjectName, Recovery, Utility};
 use isochrone_syntax::moment::{Moment, number};
 use isochrone_syntax::name::Name;
-use isochrone_types::{Datum, EPOCH_2000_US, Error, Interval, SqlState, Type};
+use isochrone_types::{Datum, Error, Interval, SqlState, Type};
 
 use crate::session::authorize::check_administration;
 use crate::session::commands::lookup::table_named;
@@ -59,10 +58,6 @@ pub(crate) fn columns(statement: &Utility) -> &'static [(&'static str, Type)] {
     }
 }
 
-fn time(ts: Timestamp) -> Datum {
-    Datum::Timestamptz(ts.micros() as i64 - EPOCH_2000_US)
-}
-
 fn length(us: u64) -> Datum {
     const DAY_US: u64 = 86_400_000_000;
     Datum::Interval(Interval { months: 0, days: (us / DAY_US) as i32, micros: (us % DAY_US) as i64 })
@@ -88,7 +83,7 @@ fn is_cluster_timestamp(mut time: &Expr) -> bool {
 fn backup_row(Listed { job, full, restorable: [from, upto], files, bytes }: Listed) -> Vec<Datum> {
     let (kind, [files, bytes]) =
         (if full { "full" } else { "incremental" }, [files as i64, bytes as i64].map(Datum::Int8));
-    vec![kind.into(), time(from), time(upto), upto.to_string().into(), files, bytes, job.to_string().into()]
+    vec![kind.into(), from.into(), upto.into(), upto.to_string().into(), files, bytes, job.to_string().into()]
 }
 
 /// A statement on a directory of backups.
@@ -224,7 +219,7 @@ async fn schedules(session: &Consumer) -> Result<Vec<Vec<Datum>>, Error> {
             length(schedule.every_us),
             length(schedule.full_every_us),
             schedule.retention_us().map_or(Datum::Null, length),
-            time(schedule.next),
+            schedule.next.into(),
             state.into(),
             error.filter(|error| !error.is_empty()).into(),
         ]);
