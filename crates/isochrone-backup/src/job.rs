@@ -251,7 +251,8 @@ impl Job {
             Kind::Verify => ("verify", format!("backups in {}", self.location)),
         };
         let Job { id, started, error, .. } = self;
-        JobStatus { id, kind, description, is_private: true, role: None, state, fraction, started, error }
+        let (database, role) = (None, None);
+        JobStatus { id, kind, description, database, is_private: true, role, state, fraction, started, error }
     }
 
     /// Ends a job, unless it has ended.

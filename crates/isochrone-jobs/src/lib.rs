@@ -55,6 +55,8 @@ pub struct JobStatus {
     pub kind: &'static str,
     /// What it works on.
     pub description: String,
+    /// The oid of the database that it belongs to. Backups and restores belong to none.
+    pub database: Option<u32>,
     /// Whether only superusers may see the description.
     pub is_private: bool,
     /// A role whose members see the description and the error as superusers do.

@@ -123,6 +123,7 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
             fraction,
             started,
             Null,
+            Null,
         ]);
     };
     for Shard { at, merging, .. } in &survey.shards {

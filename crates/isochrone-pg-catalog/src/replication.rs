@@ -164,7 +164,9 @@ pub(crate) async fn pg_subscription_rel(s: &Source<'_>) -> Rows {
 
 /// Rows of `isochrone.jobs`.
 pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
+    let databases = s.names.databases();
     let row = |job: JobStatus| {
+        let database = databases.iter().find(|(_, oid)| Some(*oid) == job.database).map(|(name, _)| &**name);
         let is_own =
             job.role.is_some_and(|role| s.names.snapshot.roles.has_privileges_of(s.names.role, role));
         let private = |text: String| if is_own { text } else { secret(s, text) };
@@ -177,6 +179,7 @@ pub(crate) async fn jobs(s: &Source<'_>) -> Rows {
             Datum::Float8(job.fraction),
             job.started.into(),
             Some(private(job.error)).filter(|e| !e.is_empty()).datum(),
+            database.into(),
         ]
     };
     Ok(s.db.jobs().list().await?.into_iter().map(row).collect())

@@ -221,7 +221,7 @@ const OWN_TABLES: &[(&str, &str, MakeRows)] = &[
     ),
     (
         "jobs",
-        "id text, kind text, description text, state text, fraction float8, started_at timestamptz, error text",
+        "id text, kind text, description text, state text, fraction float8, started_at timestamptz, error text, database text",
         later!(crate::placement::jobs),
     ),
     ("checksums", "shard int8, node int4, checksum text, agrees bool", later!(crate::placement::checksums)),

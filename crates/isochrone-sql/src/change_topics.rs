@@ -153,20 +153,14 @@ impl JobKind for ChangeTopics {
     fn list(&self) -> BoxFuture<'_, Result<Vec<JobStatus>, Error>> {
         Box::pin(async {
             let (frontend, mut jobs) = (self.0.upgrade()?, Vec::new());
-            let (topics, root) = (all(frontend.database()), frontend.database().catalog().current());
-            for (id, table) in &topics {
-                // A restored copy of a database has topics with the same names and oids.
-                let is_ambiguous = topics.iter().any(|(other, its)| other != id && its.name == table.name);
-                let description = match root.databases().find(|(_, oid)| is_ambiguous && *oid == id.0) {
-                    Some((database, _)) => format!("{} in database {database}", table.name),
-                    None => table.name.clone(),
-                };
+            for (id, table) in all(frontend.database()) {
                 let error =
                     state::get(&**frontend.database().store(), &Space::TopicError.key(id.slot())).await?;
                 jobs.push(JobStatus {
                     id: table.oid.into(),
                     kind: "change topic",
-                    description,
+                    description: table.name.clone(),
+                    database: Some(id.0),
                     is_private: false,
                     role: None,
                     state: "running",

@@ -170,11 +170,12 @@ impl Export {
         let tables =
             Vec::from_iter(self.tables.iter().map(|table| format!("{}.{}", table.schema, table.name)));
         let description = format!("{} into {}", tables.join(", "), self.location);
-        let Export { id, started, error, .. } = self;
+        let Export { id, database, started, error, .. } = self;
         JobStatus {
             id,
             kind: "export",
             description,
+            database: Some(database),
             is_private: true,
             role: None,
             state,

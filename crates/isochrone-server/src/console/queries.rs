@@ -112,6 +112,7 @@ static QUERIES: [Query; 11] = [
         columns: &[
             ("id", "id"),
             ("kind", "kind"),
+            ("database", "database"),
             ("description", "description"),
             ("state", "state"),
             ("done", "round(100 * fraction) || ' %'"),

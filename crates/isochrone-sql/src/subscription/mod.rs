@@ -309,6 +309,7 @@ fn status(s: Subscription) -> JobStatus {
         id: s.oid.into(),
         kind: "subscription",
         description: s.name,
+        database: Some(s.database),
         is_private: false,
         role: None,
         state: if s.enabled { "running" } else { "paused" },

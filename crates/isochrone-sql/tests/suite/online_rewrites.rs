@@ -248,7 +248,10 @@ async fn a_cancel_ends_the_job_and_the_copy_is_freed() {
         }
         assert!(answer.starts_with("ERROR 57014"), "{answer}");
         db.resume_rewrites().await.unwrap();
-        assert_eq!(other.rows("select state from isochrone.jobs").await, ["canceled"]);
+        assert_eq!(
+            other.rows("select state from isochrone.jobs where database = current_database()").await,
+            ["canceled"]
+        );
         assert_eq!(other.rows(DIFFERENCES).await, ["0", "0"]);
         isochrone_gateway::cleanup::sweep(&db).await.unwrap();
         assert_eq!(used().await, before);

@@ -260,8 +260,8 @@ impl Record {
             _ => ("failed", copied),
         };
         let Record { id, text: description, roles: [_, role], started, error: [error, ..], .. } = self;
-        let (kind, role) = ("rewrite", Some(role));
-        JobStatus { id, kind, description, is_private: true, role, state, fraction, started, error }
+        let (kind, database, role) = ("rewrite", Some(self.database), Some(role));
+        JobStatus { id, kind, description, database, is_private: true, role, state, fraction, started, error }
     }
 }
 

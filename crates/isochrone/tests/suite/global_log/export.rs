@@ -131,7 +131,9 @@ async fn an_export_ends_when_it_is_canceled_or_loses_its_directory() {
     let [canceled, moved] = ["canceled", "moved"].map(|name| dir.path().join(name));
     let export = export_slowly(server.connect().await, &canceled);
     until(&client, HAS_BEGUN, "t").await;
-    let id = answer(&client, "SELECT id FROM isochrone.jobs WHERE kind = 'export'").await;
+    let id =
+        answer(&client, "SELECT id FROM isochrone.jobs WHERE kind = 'export' AND database = 'isochrone'")
+            .await;
     run(&client, &format!("CANCEL JOB {id}")).await;
     assert_eq!(export.await.unwrap(), "57014");
     assert_eq!(answer(&client, STATE).await, "canceled|the job was canceled");

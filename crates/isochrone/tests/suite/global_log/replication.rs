@@ -100,6 +100,9 @@ async fn a_subscription_to_postgresql_survives_a_kill_and_a_conflict() {
     run(&theirs, CHANGES[1]).await;
     until(&ours, "SELECT error LIKE 'duplicate key%' FROM isochrone.jobs WHERE kind = 'subscription'", "t")
         .await;
+    let job = "FROM isochrone.jobs WHERE kind = 'subscription' AND database = current_database()";
+    let id = answer(&ours, &format!("SELECT id {job}")).await;
+    assert_eq!(answer(&ours, &format!("CANCEL JOB {id}")).await, "42809");
     run(&ours, "DELETE FROM part WHERE id = 20\nALTER SUBSCRIPTION s REFRESH PUBLICATION").await;
     until_equal(&theirs, &ours).await;
     run(&ours, "DROP SUBSCRIPTION s").await;

@@ -47,8 +47,8 @@ async fn records_offsets_and_settings_are_restored() {
 
     run(&sql, &format!("RESTORE DATABASE copy FROM '{into}' WITH database = 'isochrone'")).await;
     let jobs = "FROM isochrone.jobs WHERE kind = 'change topic'";
-    let names = format!("SELECT string_agg(description, '; ' ORDER BY description) {jobs}");
-    assert_eq!(answer(&sql, &names).await, "c; c in database copy");
+    let names = format!("SELECT string_agg(database || '.' || description, '; ' ORDER BY database) {jobs}");
+    assert_eq!(answer(&sql, &names).await, "copy.c; isochrone.c");
     let id = answer(&sql, &format!("SELECT min(id) {jobs}")).await;
     assert_eq!(answer(&sql, &format!("CANCEL JOB {id}")).await, "42809");
 }
