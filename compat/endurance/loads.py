@@ -31,6 +31,10 @@ from harness.checks import (
 sql = brokers.sql
 
 
+class Idle(Exception):
+    """A step has found nothing to do, which is neither progress nor an error."""
+
+
 class Load(abc.ABC):
     """Creating one creates its tables or topics."""
 
@@ -63,6 +67,8 @@ class Load(abc.ABC):
         try:
             self.step()
             self.steps.append((time.monotonic(), time.monotonic() - began))
+        except Idle:
+            pass
         except (psycopg.OperationalError, CommandFailure) as error:
             code = getattr(error, "sqlstate", None) or "no answer"
             self.errors[code] += 1
@@ -194,9 +200,10 @@ class Group(Load):
         self.client.subscribe(["transfers"])
 
     def step(self) -> None:
-        events = [message for message in self.client.consume(1000, 0.1) if not message.error()]
-        if not events:
-            raise CommandFailure("no event has come")
+        messages = self.client.consume(1000, 0.1)
+        self.errors.update(error.name() for message in messages if (error := message.error()))
+        if not (events := [message for message in messages if not message.error()]):
+            raise Idle
         repeated = [event.offset() for event in events if event.offset() < self.committed[event.partition()]]
         require("events have come again after their offsets were committed", not repeated, repeated)
         self.seen.update(int(event.value()) for event in events)
