@@ -252,6 +252,9 @@ impl Run {
         // have.
         while self.fleet.has_damaged_node() || self.fleet.is_vacant() {
             self.step()?;
+            if self.fleet.now > until + LAST_MAX / 2 {
+                world.relieve();
+            }
             if self.fleet.now > until + LAST_MAX {
                 let what = if self.fleet.has_damaged_node() {
                     "a node whose log was cut"
@@ -325,11 +328,16 @@ impl Run {
         for node in self.fleet.world.nodes() {
             self.fleet.heal(node);
         }
-        let until = self.fleet.now + SETTLE_MAX;
+        let (began, mut copied) = (self.fleet.now, self.fleet.now);
         while !ready(&self.fleet) {
             self.step()?;
-            if self.fleet.now > until {
-                let what = format!("with all nodes up a replica is in doubt or missing after {SETTLE_MAX:?}");
+            // A snapshot of the simulator may hold a single row, so a copy has as long as other repairs.
+            if self.nodes().iter().any(|node| !node.local.shards().interrupted().is_empty()) {
+                copied = self.fleet.now;
+            }
+            let waited = self.fleet.now - began;
+            if self.fleet.now > copied + SETTLE_MAX || waited > LAST_MAX {
+                let what = format!("with all nodes up a replica is in doubt or missing after {waited:?}");
                 return Err(Found::new("SIM8", format!("{what}; {}", self.fleet.stages())));
             }
         }

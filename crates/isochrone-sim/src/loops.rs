@@ -230,7 +230,9 @@ impl Shared {
         let of_disk = if self.has_slow_disk() { SLOW_DISK_US } else { 0 };
         let longest_us = of_disk.max(self.world.options.tuning.job_delay_ms_max * 1_000);
         match self.draw.below(2 * SLOW_JOB_EVERY) {
-            0 if longest_us > 0 => sleep(Duration::from_micros(self.draw.below(longest_us))).await,
+            0 if longest_us > 0 && !self.world.is_relieved() => {
+                sleep(Duration::from_micros(self.draw.below(longest_us))).await
+            }
             1..4 => tokio::task::yield_now().await,
             _ => {}
         }

@@ -31,6 +31,7 @@ pub(crate) async fn operator(world: Arc<World>, node: Arc<Node>, life: u64) {
         return;
     }
     let random = SplitMix64::split(world.options.seed, &format!("operator {}.{life}", node.id));
+    let mut has_raised_size = false;
     loop {
         sleep(Duration::from_millis(LOOK_MS + random.below(LOOK_MS))).await;
         if !node.cluster.version().has(NEWEST) {
@@ -39,6 +40,10 @@ pub(crate) async fn operator(world: Arc<World>, node: Arc<Node>, life: u64) {
         }
         if !replaces {
             continue;
+        }
+        if world.is_relieved() && world.options.rate(Fault::Merge) > 0 && !has_raised_size {
+            let size = [("range_max_bytes".into(), Some("128MB".into()))];
+            has_raised_size = node.cluster.configure(Target::Cluster, &size).await.is_ok();
         }
         if world.phase() > Phase::Chaos && node.cluster.version().has(LEASE_SUPPORT) {
             remove_lost(&world, &node).await;

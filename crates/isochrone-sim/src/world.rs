@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -103,6 +103,7 @@ pub(crate) struct World {
     roster: Mutex<Roster>,
     trace: Mutex<Trace>,
     phase: AtomicU8,
+    is_relieved: AtomicBool,
     /// True time since the run began, in microseconds.
     now_us: AtomicU64,
     faults: AtomicU64,
@@ -136,6 +137,7 @@ impl World {
             progress: Mutex::default(),
             trace: Mutex::new(Trace { sink, ..Trace::default() }),
             phase: AtomicU8::new(0),
+            is_relieved: AtomicBool::new(false),
             now_us: AtomicU64::new(0),
             faults: AtomicU64::new(0),
             ops: AtomicU64::new(0),
@@ -261,6 +263,18 @@ impl World {
         // Messages may get lost as long as there are nodes, but for the core: it is whole.
         self.net.set_faulty(self.injects_faults());
         self.note("phase", &[phase as u64]);
+    }
+
+    /// Ends the delays of jobs and the tiny limit on the size of shards. Under them, clients can write faster
+    /// than a replica applies or a repair copies, and then no time is enough.
+    pub(crate) fn relieve(&self) {
+        if !self.is_relieved.swap(true, Ordering::Relaxed) {
+            self.note("relieved", &[]);
+        }
+    }
+
+    pub(crate) fn is_relieved(&self) -> bool {
+        self.is_relieved.load(Ordering::Relaxed)
     }
 
     /// True time since the run began.

@@ -89,6 +89,25 @@ fn seed_5154_a_start_outlasts_a_lost_quorum() {
     run(Options { seconds: 20, ..Options::cluster(5154) }).unwrap();
 }
 
+/// The options of `compat/endurance/simulate.py` for a seed with moving shards.
+fn moving(seed: u64) -> Options {
+    let rates = [(Fault::Split, 2_000), (Fault::Merge, 2_000), (Fault::Move, 2_000), (Fault::Regroup, 500)];
+    Options::draw(seed, 3, 60, &Wanted { rates: rates.into(), ..Wanted::all() })
+}
+
+/// Each partial snapshot held one long key, and the copy was taken for stuck while it went on.
+#[test]
+fn seed_551_a_copy_in_many_snapshots_ends() {
+    run(moving(551)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// A replica whose jobs were delayed never had all of the tiny shards into which the load went on splitting.
+#[test]
+#[ignore = "soak: hundreds of shards"]
+fn seed_392_a_lost_node_is_replaced_beside_endless_splits() {
+    run(moving(392)).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn drawn_runs_are_the_same_twice() {
     repeat_drawn_runs(1_000..1_004);
