@@ -7,8 +7,9 @@ Each file in cliffs/ has a schema and its probes, in which `:n` stands for a siz
 at ten times it, in a transaction that is rolled back. Its cost is the least processor time that the servers took in
 a few runs. With several nodes, the client uses one that leads none of the tables, and its messages are counted.
 
-A machine's speed can halve between the two sizes. So a probe that seems to grow faster is measured again on new
-servers, and each of its costs is the least of all measurements.
+A machine's speed can halve between the two sizes, and periodic messages grow with the time taken. So a probe that
+seems to grow faster is measured again on new servers, and each of its costs is the least of all measurements. A
+probe that is often named for that deserves a look: a cliff that only some runs have would pass.
 
 The program fails if a probe fails, has another result than on PostgreSQL, or grows faster. Needs PostgreSQL's
 server and psycopg 3.
