@@ -8,8 +8,8 @@ merges, regroups and moves shards. The output of each finished range is a file i
 the missing ones. Delete a file to run its range again. Several machines can start at different ranges, and then
 pool their files.
 
-With --lasting, the faults are those that last, and progress is checked meanwhile. Most of these ranges have a
-light load, so that faults also meet idle shards.
+With --lasting, the faults are those that last. In two ranges of seven, shards move during them; in the others,
+progress is checked. Most of these ranges have a light load, so that faults also meet idle shards.
 """
 
 import argparse
@@ -30,7 +30,9 @@ LASTING_RANGES = [
     f"{LASTING},split --seeds 2 --seconds 150",
     f"{LASTING},split --seeds 3 {LIGHT} --nodes 5",
     f"{LASTING},split --seeds 9 {LIGHT}",
-    *[f"{LASTING} --seeds 12 {LIGHT}"] * 4,
+    *[f"{LASTING} --seeds 12 {LIGHT}"] * 2,
+    f"{LASTING},split=20000,merge=20000,move=20000 --seeds 12 {LIGHT}",
+    f"{LASTING},move=10000,regroup=10000 --seeds 12 {LIGHT}",
 ]
 SUMMARY = re.compile(r"^seed=\d+ simulated_s=([\d.]+) .* violations=(\d+)", re.MULTILINE)
 
@@ -65,7 +67,7 @@ def report(directory: Path, kind: str) -> tuple[float, list[str]]:
         output = file.read_text()
         ((seconds, violations),) = SUMMARY.findall(output)
         hours += float(seconds) / 3600
-        moving += float(seconds) / 3600 if MOVING in output else 0
+        moving += float(seconds) / 3600 if "move=" in output else 0
         failed += [file.name] if int(violations) else []
     print(
         f"{hours:.1f} hours, {moving:.1f} with moving shards; violations in: {' '.join(failed) or 'none'}", flush=True
