@@ -98,9 +98,13 @@ impl<'a> Wanted<'a> {
         Some(Wanted { txn, keys, mode, is_span })
     }
 
-    /// The keys whose locks have to be released one by one.
+    /// The keys whose locks have to be released one by one. A probe leaves no lock, and no unlock follows it.
     pub fn row_keys(&self) -> &'a [Key] {
-        if self.is_span { &self.keys[..self.keys.len().min(1)] } else { self.keys }
+        match self.mode {
+            LockMode::Probe => &[],
+            _ if self.is_span => &self.keys[..self.keys.len().min(1)],
+            _ => self.keys,
+        }
     }
 
     fn rows(&self) -> impl Iterator<Item = HeldLock> {
@@ -147,7 +151,8 @@ impl LockLedger {
         }
         drop(entries);
         let may_wait = matches!(request, Request::Lock { .. } | Request::LockIf { .. });
-        let lock = wanted.rows().next().filter(|_| may_wait)?;
+        let key = wanted.keys.first().filter(|_| may_wait)?.clone();
+        let lock = HeldLock { txn: wanted.txn, key };
         let number = self.waits.fetch_add(1, Ordering::Relaxed);
         self.waiting.of(wanted.txn.0).insert(wanted.txn, (number, Wait { lock, node }));
         Some(Waiting { ledger: self, txn: wanted.txn, number })
@@ -155,7 +160,7 @@ impl LockLedger {
 
     /// Records what a response grants. `sent` is the clock of its node. False: the grant is void (LR5).
     pub fn note_response(&self, request: &Request, response: &Response, sent: Timestamp) -> bool {
-        let Some(wanted) = Wanted::of(request).filter(|w| w.mode != LockMode::Probe) else { return true };
+        let Some(wanted) = Wanted::of(request) else { return true };
         let count = match (request, response) {
             (Request::LockIf { only_if, .. }, Response::Seen(row)) => {
                 usize::from(only_if.wants(row.as_ref()))
@@ -220,6 +225,8 @@ impl LockLedger {
 
     /// Those of these locks that no transaction of this node holds or waits for.
     pub fn orphans(&self, table: &LockManager, mut locks: Vec<HeldLock>) -> Vec<HeldLock> {
+        // A leader of version 3 also lists probes, which have no entry here.
+        locks.retain(|lock| self.wait_of(lock.txn).is_none_or(|wait| wait.lock != *lock));
         locks.retain(|lock| {
             let mut entries = self.entries.of(lock.txn.0);
             // The table also drops locks by itself, such as that of a request which then fails.
@@ -397,6 +404,16 @@ mod tests {
                 assert_eq!(reported(&ledger).len(), usize::from(counts));
             }
         }
+    }
+
+    #[test]
+    fn a_probe_is_known_only_while_it_waits() {
+        let (ledger, table) = (LockLedger::default(), LockManager::new(Arc::new(NoWait)));
+        let listed = vec![HeldLock { txn: TXN, key: "k".into() }];
+        let waiting = ledger.note_request(&lock_if(LockIf::Absent, LockMode::Probe), OLD);
+        assert!(ledger.wait_of(TXN).is_some() && ledger.orphans(&table, listed.clone()).is_empty());
+        drop(waiting);
+        assert_eq!(ledger.orphans(&table, listed.clone()), listed);
     }
 
     #[test]
