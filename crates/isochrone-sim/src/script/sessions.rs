@@ -53,7 +53,8 @@ pub(super) fn start(
 pub(super) fn run(stage: &mut Stage, invariant: &str, timetables: &[Timetable]) -> Result<(), String> {
     let sessions = (1..).zip(timetables).map(|(node, timetable)| start(stage, NodeId(node), timetable));
     let sessions = sessions.collect::<Result<Vec<_>, _>>()?;
-    stage.until(SET_UP_MAX, "the sessions end", |_| sessions.iter().all(Part::is_done))?;
+    let ended = stage.until(SET_UP_MAX, "the sessions end", |_| sessions.iter().all(Part::is_done));
+    ended.map_err(|why| format!("{invariant}: {why}"))?;
     for session in sessions {
         session.take().expect("it is done").map_err(|wrong| format!("{invariant}: {wrong}"))?;
     }

@@ -40,11 +40,14 @@ pub fn beside_far_commits(seed: u64) -> Result<(), String> {
         })
     }));
     stage.wait(10 * FAR_ROUND_TRIP)?;
-    let began = stage.now();
-    let outcome = stage.run_sql(CLIENT, &["ALTER TABLE near SPLIT AT VALUES (1)"]);
-    let took = stage.now() - began;
-    if outcome.is_err() || took > SPLIT_TIME_MAX {
-        return Err(format!("L7: the split ends after {took:?} with {outcome:?}"));
+    // A single split may find a gap between the commits by chance.
+    for key in 1..=3 {
+        let began = stage.now();
+        let outcome = stage.run_sql(CLIENT, &[&format!("ALTER TABLE near SPLIT AT VALUES ({key})")]);
+        let took = stage.now() - began;
+        if outcome.is_err() || took > SPLIT_TIME_MAX {
+            return Err(format!("L7: the split ends after {took:?} with {outcome:?}"));
+        }
     }
     stage.until(20 * SPLIT_TIME_MAX, "the writers end", |_| writers.iter().all(|writer| writer.is_done()))?;
     writers.iter().filter_map(|writer| writer.take()).try_for_each(|done| done.map_err(|e| e.to_string()))
