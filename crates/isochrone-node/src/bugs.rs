@@ -93,6 +93,7 @@ isochrone_base::bugs! {
     "same-locks-checked-again" [LR9] "orphans stay behind the locks of a long transaction";
     "orphans-go-page-by-page" [LR9] "only one small page of orphans is released each second";
     "broken-path-leaves-orphans" [LR9] "unlocks that a cut has lost wait for the periodic check";
+    "probe-is-recorded" [LR12] "a probe leaves a record for ever, which keeps an orphan locked";
     "commit-keeps-its-locks" [LR11] "neither the leader nor the gateway releases the locks of a commit";
     "failed-holder-keeps-its-leases" [SIM91] "every write waits for a follower that answers no revocation";
     "silent-node-counts-as-observed" [CH6] "a snapshot drops its window though a node did not answer";

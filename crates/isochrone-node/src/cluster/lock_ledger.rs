@@ -11,6 +11,9 @@
 //! Invariant LR11: a leader releases the locks of a one-step commit's first writes before it answers. The
 //! gateway then sends no unlock for such a lock, unless it was also asked of another node, or reclaimed.
 //!
+//! Invariant LR12: a probe takes no lock, so neither the ledger nor the leader's list records it. No unlock
+//! would end that record, which would also hide an orphan of the same key.
+//!
 //! Lock order: a stripe of the ledger, then the lock table. The transactions' own bounds limit the entries.
 
 use std::collections::{BTreeMap, btree_map};
@@ -98,10 +101,10 @@ impl<'a> Wanted<'a> {
         Some(Wanted { txn, keys, mode, is_span })
     }
 
-    /// The keys whose locks have to be released one by one. A probe leaves no lock, and no unlock follows it.
+    /// The keys whose locks have to be released one by one. A probe has none (LR12).
     pub fn row_keys(&self) -> &'a [Key] {
         match self.mode {
-            LockMode::Probe => &[],
+            LockMode::Probe if !bank::has("probe-is-recorded") => &[],
             _ if self.is_span => &self.keys[..self.keys.len().min(1)],
             _ => self.keys,
         }

@@ -214,6 +214,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("same-locks-checked-again", reclaims::unlocks::orphans_behind_a_long_transaction),
     ("orphans-go-page-by-page", reclaims::unlocks::orphans_behind_a_long_transaction),
     ("broken-path-leaves-orphans", reclaims::unlocks::orphans_of_a_cut_link),
+    ("probe-is-recorded", reclaims::unlocks::probe_after_a_lost_unlock),
     ("commit-keeps-its-locks", reclaims::unlocks::commit_without_an_unlock),
     ("next-holder-misses-a-pushed-commit", concurrency::waiter_behind_a_pushed_commit),
     ("split-aborts-the-commit", concurrency::commit_across_a_split),

@@ -1,14 +1,16 @@
-//! Unlocks that are late, lost or needless (LR8, LR9, LR11). Node C is the gateway.
+//! Unlocks that are late, lost or needless (LR8, LR9, LR11, LR12). Node C is the gateway.
 
 use std::ops::Range;
 use std::time::Duration;
 
 use isochrone_base::{Timestamp, TxnId};
 use isochrone_node::cluster::message::{Ask, Kind, Message};
-use isochrone_shard::api::LockMode::{KeyShare, Update};
+use isochrone_shard::api::LockMode::{KeyShare, Probe, Update};
 use isochrone_shard::api::ShardClient;
 
-use super::{A, C, FIRST, MOMENT, SECOND, cut_link, ensure, is_free, open, release, take, transfer};
+use super::{
+    A, C, FIRST, MOMENT, SECOND, ask, cut_link, ensure, is_free, is_granted, open, release, take, transfer,
+};
 use crate::net::LinkFaults;
 use crate::script::calls::Action::{Hold, HoldAnswer, Lose, Pass};
 use crate::script::{Stage, account_key};
@@ -40,6 +42,18 @@ fn overtaken(seed: u64, give_back: fn(&mut Stage) -> Result<(), String>) -> Resu
 /// A request overtakes an unlock.
 pub fn late_unlock(seed: u64) -> Result<(), String> {
     overtaken(seed, |stage| release(stage, (C, FIRST), account_key(4)))
+}
+
+/// A transaction releases a row and then probes it, and the unlock is lost.
+pub fn probe_after_a_lost_unlock(seed: u64) -> Result<(), String> {
+    let mut stage = open(seed)?;
+    take(&mut stage, (C, FIRST))?;
+    stage.intercept_unlocks(Lose);
+    release(&mut stage, (C, FIRST), account_key(4))?;
+    let answer = ask(&mut stage, (C, FIRST), account_key(4), Probe);
+    ensure(is_granted(&mut stage, answer)?, "a probe waits for its own transaction")?;
+    stage.wait(Duration::from_secs(3))?;
+    ensure(is_free(&mut stage, account_key(4), Update)?, "LR12: a probe has kept an orphan locked")
 }
 
 /// A request overtakes a downgrade.
