@@ -31,7 +31,8 @@
 //! better source makes commits wait less (R23, R24); it does not let this node look less far ahead for what others answered.
 //!
 //! How it fails: a node that is alone has nobody to compare with, and believes its source. Where most clocks are wrong in the
-//! same way, the right ones are out of service. Nodes that start together while all clocks are set, and reach no running node,
+//! same way, the right ones are out of service. So is a node, until its next exchange of news, if all clocks are set while one
+//! is under way. Nodes that start together while all clocks are set, and reach no running node,
 //! begin at the clocks' time. When they meet one, whoever is behind leaps ahead, and its open transactions end with 40001 (X8 of
 //! `isochrone_txn`).
 

@@ -94,8 +94,13 @@ fn slot_during_leaps(seed: u64, pause: Duration) -> Result<(), String> {
     stage
         .until(SET_UP_MAX, "the slot is created", |_| slot.is_done())
         .map_err(|why| format!("SIM45: {why}"))?;
-    slot.take().expect("it is done")?;
+    let created = slot.take().expect("it is done");
     stage.wait(Duration::from_secs(5))?;
+    match created {
+        // A node whose exchange of news spans a leap is out of service until the next one (CK1).
+        Err(wrong) if wrong.contains("57P03") => run(&mut stage, "SIM45", &[&[(0, CREATE, "1")]])?,
+        created => created?,
+    }
     let changes: Timetable = &[
         (0, "BEGIN", "0"),
         (0, "INSERT INTO u VALUES (1)", "0"),
