@@ -11,8 +11,9 @@
 //! Invariant LR11: a leader releases the locks of a one-step commit's first writes before it answers. The
 //! gateway then sends no unlock for such a lock, unless it was also asked of another node, or reclaimed.
 //!
-//! Invariant LR12: a probe takes no lock, so neither the ledger nor the leader's list records it. No unlock
-//! would end that record, which would also hide an orphan of the same key.
+//! Invariant LR12: neither the ledger nor the leader's list records a probe that does not wait. No unlock
+//! follows it, so its record would stay, and hide an orphan of the same key. A probe that may wait is
+//! recorded, and its transaction's unlock also takes it out of the queue.
 //!
 //! Lock order: a stripe of the ledger, then the lock table. The transactions' own bounds limit the entries.
 
@@ -98,16 +99,17 @@ impl<'a> Wanted<'a> {
             Request::LockMany { txn, keys, mode, escalate, .. } => (*txn, keys.as_slice(), *mode, *escalate),
             _ => return None,
         };
-        Some(Wanted { txn, keys, mode, is_span })
+        let may_wait = matches!(
+            request,
+            Request::Lock { wait_max, .. } | Request::LockIf { wait_max, .. } if !wait_max.is_zero()
+        );
+        let leaves_nothing = mode == LockMode::Probe && !may_wait && !bank::has("probe-is-recorded"); // LR12
+        Some(Wanted { txn, keys: if leaves_nothing { &[] } else { keys }, mode, is_span })
     }
 
-    /// The keys whose locks have to be released one by one. A probe has none (LR12).
+    /// The keys whose locks have to be released one by one.
     pub fn row_keys(&self) -> &'a [Key] {
-        match self.mode {
-            LockMode::Probe if !bank::has("probe-is-recorded") => &[],
-            _ if self.is_span => &self.keys[..self.keys.len().min(1)],
-            _ => self.keys,
-        }
+        if self.is_span { &self.keys[..self.keys.len().min(1)] } else { self.keys }
     }
 
     fn rows(&self) -> impl Iterator<Item = HeldLock> {
@@ -154,8 +156,7 @@ impl LockLedger {
         }
         drop(entries);
         let may_wait = matches!(request, Request::Lock { .. } | Request::LockIf { .. });
-        let key = wanted.keys.first().filter(|_| may_wait)?.clone();
-        let lock = HeldLock { txn: wanted.txn, key };
+        let lock = wanted.rows().next().filter(|_| may_wait)?;
         let number = self.waits.fetch_add(1, Ordering::Relaxed);
         self.waiting.of(wanted.txn.0).insert(wanted.txn, (number, Wait { lock, node }));
         Some(Waiting { ledger: self, txn: wanted.txn, number })
@@ -163,7 +164,7 @@ impl LockLedger {
 
     /// Records what a response grants. `sent` is the clock of its node. False: the grant is void (LR5).
     pub fn note_response(&self, request: &Request, response: &Response, sent: Timestamp) -> bool {
-        let Some(wanted) = Wanted::of(request) else { return true };
+        let Some(wanted) = Wanted::of(request).filter(|w| w.mode != LockMode::Probe) else { return true };
         let count = match (request, response) {
             (Request::LockIf { only_if, .. }, Response::Seen(row)) => {
                 usize::from(only_if.wants(row.as_ref()))
@@ -228,8 +229,6 @@ impl LockLedger {
 
     /// Those of these locks that no transaction of this node holds or waits for.
     pub fn orphans(&self, table: &LockManager, mut locks: Vec<HeldLock>) -> Vec<HeldLock> {
-        // A leader of version 3 also lists probes, which have no entry here.
-        locks.retain(|lock| self.wait_of(lock.txn).is_none_or(|wait| wait.lock != *lock));
         locks.retain(|lock| {
             let mut entries = self.entries.of(lock.txn.0);
             // The table also drops locks by itself, such as that of a request which then fails.
@@ -410,13 +409,13 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_is_known_only_while_it_waits() {
-        let (ledger, table) = (LockLedger::default(), LockManager::new(Arc::new(NoWait)));
-        let listed = vec![HeldLock { txn: TXN, key: "k".into() }];
-        let waiting = ledger.note_request(&lock_if(LockIf::Absent, LockMode::Probe), OLD);
-        assert!(ledger.wait_of(TXN).is_some() && ledger.orphans(&table, listed.clone()).is_empty());
-        drop(waiting);
-        assert_eq!(ledger.orphans(&table, listed.clone()), listed);
+    fn only_a_probe_that_may_wait_needs_an_unlock() {
+        for (wait_max, unlocks) in [(Duration::ZERO, 0), (Duration::from_secs(1), 1)] {
+            let (ledger, key, mode) = (LockLedger::default(), Key::from("k"), LockMode::Probe);
+            let (who, only_if) = (ReadAs::exactly(TXN, Timestamp::MIN), LockIf::Absent);
+            ledger.note_request(&Request::LockIf { who, key: key.clone(), mode, only_if, wait_max }, OLD);
+            assert_eq!(ledger.remove(TXN, &[key]).len(), unlocks, "{wait_max:?}");
+        }
     }
 
     #[test]

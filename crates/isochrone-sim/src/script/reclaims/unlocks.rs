@@ -8,9 +8,7 @@ use isochrone_node::cluster::message::{Ask, Kind, Message};
 use isochrone_shard::api::LockMode::{KeyShare, Probe, Update};
 use isochrone_shard::api::ShardClient;
 
-use super::{
-    A, C, FIRST, MOMENT, SECOND, ask, cut_link, ensure, is_free, is_granted, open, release, take, transfer,
-};
+use super::{A, C, FIRST, MOMENT, SECOND, cut_link, ensure, is_free, open, release, take, transfer};
 use crate::net::LinkFaults;
 use crate::script::calls::Action::{Hold, HoldAnswer, Lose, Pass};
 use crate::script::{Stage, account_key};
@@ -50,8 +48,10 @@ pub fn probe_after_a_lost_unlock(seed: u64) -> Result<(), String> {
     take(&mut stage, (C, FIRST))?;
     stage.intercept_unlocks(Lose);
     release(&mut stage, (C, FIRST), account_key(4))?;
-    let answer = ask(&mut stage, (C, FIRST), account_key(4), Probe);
-    ensure(is_granted(&mut stage, answer)?, "a probe waits for its own transaction")?;
+    let probed = stage.play(C, "a row is probed", |node| async move {
+        node.cluster.router.lock(FIRST, &account_key(4), Probe, Timestamp::MAX, Duration::ZERO).await
+    })?;
+    ensure(probed.is_ok(), "a probe is refused for the lock of its own transaction")?;
     stage.wait(Duration::from_secs(3))?;
     ensure(is_free(&mut stage, account_key(4), Update)?, "LR12: a probe has kept an orphan locked")
 }
