@@ -48,7 +48,7 @@ impl Cluster {
         if !moves || !self.copies_locks_with(to) {
             return;
         }
-        let locks = Vec::from_iter(shard.ranges().iter().flat_map(|range| self.local.locks().held_in(range)));
+        let locks = Vec::from_iter(shard.ranges().iter().flat_map(|keys| self.local.transaction_locks(keys)));
         let sent = self.within(SEND_WAIT_MAX, async {
             for some in locks.chunks(LOCKS_AT_ONCE) {
                 let call = Call::AdoptLocks(start.to_vec(), some.to_vec());

@@ -181,9 +181,16 @@ impl LocalShards {
     /// this node's transactions hold in it (LR3).
     pub fn export_locks(&self, range: &KeyRange) -> Vec<MovedLock> {
         self.locks().retain(range, |_| true);
+        let mut locks = self.transaction_locks(range);
+        locks.retain(|lock| lock.owner.gateway == self.shards.node);
+        locks
+    }
+
+    /// The locks in a range that an unlock will end. That of a single-row edit ends with its call instead, so
+    /// a copy of it would stay for ever.
+    pub fn transaction_locks(&self, range: &KeyRange) -> Vec<MovedLock> {
         let mut locks = self.locks().held_in(range);
-        // The lock of a single-row write ends with its call.
-        locks.retain(|l| l.owner.gateway == self.shards.node && !self.edit_queues.holds(l.owner.txn, &l.key));
+        locks.retain(|lock| !self.edit_queues.holds(lock.owner.txn, &lock.key));
         locks
     }
 

@@ -102,3 +102,15 @@ fn a_former_leader_exports_its_own_locks_and_grants_no_more() {
     now(w.client.tick()).unwrap();
     assert_eq!((exported(), w.client.locks().list().len()), (vec![Key::from("a")], 1));
 }
+
+#[test]
+fn the_lock_of_an_edit_is_not_copied() {
+    let w = world();
+    now(ask(&w, 1, OTHER, b"a")).unwrap();
+    w.hold();
+    let piece = one(2, &[("b", "")], None, w.now());
+    let mut edit: BoxFuture<'_, _> = Box::pin(w.client.commit_edit(piece, LockMode::Update, |_| Some(None)));
+    assert!(poll(&mut edit).is_pending() && w.client.locks().holds(TxnId(2), b"b"));
+    let copied = w.client.transaction_locks(&KeyRange::all());
+    assert_eq!(Vec::from_iter(copied.into_iter().map(|l| l.key)), [Key::from("a")]);
+}
