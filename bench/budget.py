@@ -47,11 +47,11 @@ END;
 # Bounds only go down. They are for the tests' build on x86-64, a transaction, without the runtime, whose timers depend on the machine's speed.
 Load = collections.namedtuple("Load", "name script protocol transactions instructions_max")
 LOADS = [
-    Load("read", READ, "prepared", 2000, 54_000),
-    Load("read, simple", READ, "simple", 2000, 64_000),
-    Load("10 rows", LIMIT, "prepared", 500, 145_000),
-    Load("sum of 100", SUM, "prepared", 200, 490_000),
-    Load("join", JOIN, "prepared", 500, 115_000),
+    Load("read", READ, "prepared", 2000, 53_500),
+    Load("read, simple", READ, "simple", 2000, 63_000),
+    Load("10 rows", LIMIT, "prepared", 500, 144_000),
+    Load("sum of 100", SUM, "prepared", 200, 489_000),
+    Load("join", JOIN, "prepared", 500, 114_000),
     Load("update", UPDATE, "prepared", 500, 172_000),
     Load("TPC-B", TPCB, "prepared", 200, 462_000),
     Load("job", JOB, "prepared", 200, 552_000),
@@ -73,6 +73,8 @@ STAGES = {
 CALLS = {"allocations": r"mi_w?(malloc|zalloc|realloc)(_small|_aligned)?\b", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
 # Certificates are read again, and aged statistics are checked, by time and not by load.
 LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))|isochrone_sql::session::plan::sampling::refresh_in_background"
+# Beside reads, the node's ticks and its log work only by time. Beside writes they also finish commits, and count.
+PERIODIC = r"^(?!.*isochrone_pgwire::).*isochrone_(host::running::(keep_ticking|until)|consensus::|wal::)"
 
 
 def run(*command, text=None):
@@ -109,7 +111,7 @@ def plain_name(frame):
     return kept
 
 
-def read_profile(path):
+def read_profile(path, only_reads):
     """Sums a callgrind file: instructions by stage, and the other counts by name."""
     names, sums = {}, collections.Counter()
     lines = iter(path.read_text().splitlines())
@@ -120,7 +122,7 @@ def read_profile(path):
                 callee = name
             else:
                 function, stage = name, next(stage for stage, frame in STAGES.items() if re.search(frame, name))
-                is_left_out = re.search(LEFT_OUT, name)
+                is_left_out = re.search(LEFT_OUT, name) or (only_reads and re.search(PERIODIC, name))
         elif line.startswith("calls="):
             next(lines)  # what the calls have cost, which is counted at the callee
             for what, called in CALLS.items():
@@ -143,7 +145,7 @@ def count(binary):
             run("vgdb", f"--pid={pid}", "zero")
             send(load, load.transactions, seed=2)
             run("vgdb", f"--pid={pid}", "dump")
-            yield read_profile(work / f"profile.{part}")
+            yield read_profile(work / f"profile.{part}", only_reads=not re.search("UPDATE|DELETE", load.script))
 
 
 def context_switches(binary):
