@@ -190,7 +190,9 @@ impl LocalShards {
     /// a copy of it would stay for ever.
     pub fn transaction_locks(&self, range: &KeyRange) -> Vec<MovedLock> {
         let mut locks = self.locks().held_in(range);
-        locks.retain(|lock| !self.edit_queues.holds(lock.owner.txn, &lock.key));
+        if !bank::has("lock-of-an-edit-is-copied") {
+            locks.retain(|lock| !self.edit_queues.holds(lock.owner.txn, &lock.key));
+        }
         locks
     }
 

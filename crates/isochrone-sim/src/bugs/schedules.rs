@@ -183,6 +183,7 @@ pub const SCHEDULES: &[(&str, Schedule)] = &[
     ("claim-takes-no-lock", concurrency::inserts_of_one_key),
     ("returning-leader-forgets-locks", concurrency::locks_of_a_returning_leader::<3>),
     ("locks-stay-behind", concurrency::locks_across_transfers::<3>),
+    ("lock-of-an-edit-is-copied", edits::edit_across_a_transfer),
     ("split-during-a-transfer", concurrency::split_during_a_transfer::<3>),
     ("merge-commits-elsewhere", concurrency::transfer_during_a_merge::<3>),
     ("merge-has-no-grace-period", concurrency::locks_across_a_merge::<NEWEST>),

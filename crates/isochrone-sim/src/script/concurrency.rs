@@ -31,7 +31,7 @@ const MOMENT: Duration = Duration::from_millis(40);
 const SKEWED: [i64; 3] = [120_000, 0, -120_000];
 
 /// A cluster that stays at this version.
-fn open_at(version: u32, mut seed: u64, faults: &[Fault]) -> Result<Stage, String> {
+pub(super) fn open_at(version: u32, mut seed: u64, faults: &[Fault]) -> Result<Stage, String> {
     let mut faults = faults.to_vec();
     if version < NEWEST {
         // The seed's remainder selects the older release.

@@ -1,16 +1,22 @@
 //! Statements that run at the leaseholder of their row (R46), and copies of their requests.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
-use isochrone_base::NodeId;
+use isochrone_base::{NodeId, Timestamp, TxnId};
 use isochrone_kv::{Error, KvStore, TxnOptions, Write};
+use isochrone_shard::api::{self, LockMode, Mode, Piece, PieceRef};
 use isochrone_shard::wire::Request::Commit1;
 use isochrone_types::pushdown::Edit;
+use tokio::sync::oneshot;
 
 use super::calls::Action::{Duplicate, HoldAnswer, Pass};
 use super::commits::{self, CHECKED, GATEWAY};
+use super::concurrency::open_at;
 use super::sessions::{Timetable, run};
-use super::{Part, Stage, account_key, bytes, ledger_key};
+use super::{Part, START_BALANCE, Stage, account_key, bytes, ledger_key};
 use crate::{SETTLE_MAX, Tuning};
 
 /// Inserts the ledger's row 1, unless it exists.
@@ -63,6 +69,46 @@ pub fn edit_without_an_answer(seed: u64) -> Result<(), String> {
     stage.release_calls();
     stage.cut_off(GATEWAY, false);
     answer(&mut stage, edit)?.map_err(|e| format!("T3: an edit that has committed is reported as: {e}"))
+}
+
+/// At cluster version 3, the task of an edit gets no processor time while its shard is transferred.
+pub fn edit_across_a_transfer(seed: u64) -> Result<(), String> {
+    let (mut stage, [old, new]) = (open_at(3, seed, &[])?, [NodeId(1), NodeId(2)]);
+    stage.place(&[(account_key(4), old)])?;
+    let (resume, resumed) = oneshot::channel::<()>();
+    let edit = stage.spawn(old, |node| async move {
+        let piece = Piece {
+            txn: TxnId(1),
+            piece: 0,
+            pieces: vec![PieceRef { piece: 0, key: account_key(4) }],
+            anchor: 0,
+            candidate: node.clock.now(),
+            mode: Mode::Edit,
+            deadline: node.clock.now().plus_micros(10_000_000),
+            max_ts: Timestamp::MAX,
+            writes: vec![api::Write { key: account_key(4), value: None, seen: None }],
+            validate: Vec::new(),
+            validated_elsewhere: false,
+        };
+        let apply = |_: Option<&[u8]>| Some(Some(bytes(START_BALANCE)));
+        let mut edit = pin!(node.local.commit_edit(piece, LockMode::Write, apply));
+        if poll_fn(|cx| Poll::Ready(edit.as_mut().poll(cx).is_pending())).await {
+            let _dropped = resumed.await;
+            let _either_way = edit.await;
+        }
+    });
+    stage.until(SETTLE_MAX, "the edit locks its row", |stage| {
+        stage.node(old).is_some_and(|node| node.local.locks().holds(TxnId(1), &account_key(4)))
+    })?;
+    stage.place(&[(account_key(4), new)])?;
+    drop(resume);
+    stage.until(SETTLE_MAX, "the edit ends", |_| edit.is_done())?;
+    let (_, writer) = stage.hold_account(new, 4);
+    stage.wait(Duration::from_secs(3))?;
+    if !writer.is_done() {
+        return Err("SIM70: the row of an edit has stayed locked at the new leader".into());
+    }
+    stage.succeeds("the next writer", writer)
 }
 
 /// Statements at a gateway that leads nothing give what they give anywhere else.
