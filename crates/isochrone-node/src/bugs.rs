@@ -74,7 +74,6 @@ isochrone_base::bugs! {
     "lost-shard-not-missed" [SIM13]
         "a node counts as recovered without a shard whose whole log was truncated away";
     "locks-stay-behind" [SIM70] "a leader hands its shard over without the row locks";
-    "lock-of-an-edit-is-copied" [SIM70] "a new leader gets a lock that no unlock ends";
     "merge-commits-elsewhere" [SIM70] "a merge commits under a leader that lacks its row locks";
     "locks-not-reclaimed" [SIM70] "a new leader asks no gateway for its locks";
     "grace-period-has-no-end" [LR4] "a new leader waits for a gateway that never answers";

@@ -112,6 +112,7 @@ isochrone_base::bugs! {
     "lease-outlasts-a-split" [SIM11] "a leader that applies a split late goes on serving the right half";
     "lock-granted-without-a-lease" [LR2] "a leader grants locks although it may have a successor";
     "former-leader-forgets-own-locks" [LR3] "a former leader drops the locks of its own transactions";
+    "lock-of-an-edit-is-copied" [SIM70] "a new leader gets a lock that no unlock ends";
     "returning-leader-keeps-old-grants" [LR3] "a grace period begins with the holders of an earlier term";
     "first-reclaim-wins" [LR7] "a lock that was lost displaces the one that was granted since";
     "lease-wait-taken-for-a-writer" [SIM70] "under a new leader, an UPDATE waits for a row it cannot see";
