@@ -65,7 +65,6 @@ fn play_schedules(schedules: &[(&'static str, Schedule)], seeds: Range<u64>) {
 }
 
 /// In quarters, because at its low priority one test of all would come close to the time limit.
-#[cfg(debug_assertions)]
 mod schedules_find_their_bugs {
     use super::{SCHEDULES, play_schedules};
 
@@ -74,21 +73,25 @@ mod schedules_find_their_bugs {
     }
 
     #[test]
+    #[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
     fn first_quarter() {
         play_quarter(0);
     }
 
     #[test]
+    #[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
     fn second_quarter() {
         play_quarter(1);
     }
 
     #[test]
+    #[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
     fn third_quarter() {
         play_quarter(2);
     }
 
     #[test]
+    #[cfg_attr(not(debug_assertions), ignore = "a release build cannot inject bugs")]
     fn fourth_quarter() {
         play_quarter(3);
     }
