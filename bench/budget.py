@@ -73,7 +73,7 @@ STAGES = {
 CALLS = {"allocations": r"mi_w?(malloc|zalloc|realloc)(_small|_aligned)?\b", "copies": r"_*mem(cpy|move)", "clock reads": r"_*clock_gettime"}
 # Certificates are read again, and aged statistics are checked, by time and not by load.
 LEFT_OUT = r"isochrone_net::(certs|security|tls::(Credentials|Connector|Verifier))|isochrone_sql::session::plan::sampling::refresh_in_background"
-# Beside reads, the node's ticks and its log work only by time. Beside writes they also finish commits, and count.
+# During reads, the cost of ticks, Raft and the log depends only on elapsed time. During writes they also finish commits, so they count.
 PERIODIC = r"^(?!.*isochrone_pgwire::).*isochrone_(host::running::(keep_ticking|until)|consensus::|wal::)"
 
 
