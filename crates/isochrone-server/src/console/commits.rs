@@ -7,24 +7,40 @@ use isochrone_types::Error;
 use super::table::{Row, rows_wanted, table};
 use super::visit::Visit;
 
-/// How far back commits are looked for.
-const AGE_SECONDS_MAX: u32 = 3_600;
+/// How far back commits are looked for. Windows begin small, because the global log gives each transaction whole.
+const AGES_SECONDS: [u64; 14] = [3_600, 2_048, 1_024, 512, 256, 128, 64, 32, 16, 8, 4, 2, 1, 0];
+/// A read of the log ends with the commit that reaches this number of changes.
+const CHANGES_MAX: u32 = 5_000;
 
-/// Some of the last commits. Windows go back in time until one has any, and begin small, because the global
-/// log gives each transaction whole.
+/// The last commit and some before it, newest first.
+///
+/// The log is read forwards, so a read that is cut short may miss the last commit. The rest of its window is
+/// then searched in halves, which bounds the number of reads by the bits of a timestamp.
 async fn recent_commits(visit: &Visit<'_>) -> Result<Vec<Vec<String>>, Error> {
-    let (mut until, mut age_s) = ("now".to_owned(), 1);
-    loop {
+    let timestamp =
+        |text: &str| moment::number(text).ok_or_else(|| Error::internal("a timestamp is malformed"));
+    let now = timestamp(&visit.rows("SELECT cluster_timestamp()").await?.concat().concat())?;
+    // The windows that may hold the last commit lie between these bounds, which ascend.
+    let mut bounds = AGES_SECONDS.map(|age| now.minus_micros(age * 1_000_000)).to_vec();
+    let mut commits = Vec::new();
+    while let [.., after, upto] = bounds[..] {
+        bounds.pop();
         let sql = format!(
-            "SELECT txn, commit_ts, count(*), count(DISTINCT shard), string_agg(DISTINCT \"table\", ', ')
-             FROM isochrone.changes('-{age_s}s', '{until}', 5000) GROUP BY 1, 2 ORDER BY 2 DESC LIMIT 20"
+            "SELECT txn, commit_ts, count(*), count(DISTINCT shard), string_agg(DISTINCT \"table\", ', '),
+                    (sum(count(*)) OVER () >= {CHANGES_MAX})::text
+             FROM isochrone.changes('{after}', '{upto}', {CHANGES_MAX}) GROUP BY 1, 2 ORDER BY 2 DESC LIMIT 20"
         );
-        let commits = visit.rows(&sql).await?;
-        if !commits.is_empty() || age_s == AGE_SECONDS_MAX {
-            return Ok(commits);
+        let mut found = visit.rows(&sql).await?;
+        let Some(newest) = found.first() else { continue };
+        let (last, is_cut) = (timestamp(&newest[1])?, newest[5] == "true");
+        found.iter_mut().for_each(|commit| commit.truncate(5));
+        commits = found;
+        if !is_cut {
+            break;
         }
-        (until, age_s) = (format!("-{age_s}s"), (2 * age_s).min(AGE_SECONDS_MAX));
+        bounds = vec![last, Timestamp(last.0.midpoint(upto.0)), upto];
     }
+    Ok(commits)
 }
 
 pub(super) async fn render(visit: &Visit<'_>) -> Result<String, Error> {

@@ -121,3 +121,22 @@ async fn the_console_shows_a_role_what_sql_would() {
     client.batch_execute("ALTER ROLE root PASSWORD 'pw'").await.unwrap();
     assert_eq!(["/sessions", "/health/ready"].map(|path| server.http_get(path).0), [401, 200]);
 }
+
+#[tokio::test]
+async fn the_console_shows_the_last_commit_after_large_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path());
+    let client = server.connect().await;
+    client.batch_execute("CREATE TABLE large (k int); CREATE TABLE small (k int)").await.unwrap();
+    let (large, small) =
+        ("INSERT INTO large SELECT generate_series(1, 6000)", "INSERT INTO small VALUES (1)");
+    let last = "SELECT txn FROM isochrone.changes('-1h') ORDER BY commit_ts DESC LIMIT 1";
+    for statements in [&[large, small][..], &[large, large], &[large, large, large, small, small]] {
+        for sql in statements {
+            client.batch_execute(sql).await.unwrap();
+        }
+        let (_, page) = server.http_get("/commits");
+        let txn: String = client.query_one(last, &[]).await.unwrap().get(0);
+        assert!(page.contains(&format!("Transaction {txn} committed")), "{statements:?}: {page}");
+    }
+}
