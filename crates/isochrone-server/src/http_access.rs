@@ -154,9 +154,10 @@ impl HttpAccess {
             }
         };
         let unavailable = || {
+            let advice = if monitoring { "; a token still works" } else { "" };
             let why =
-                "this node cannot check logins now: it is starting or lacks a majority; a token still works";
-            (StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
+                format!("this node cannot check logins now: it is starting or lacks a majority{advice}");
+            (StatusCode::SERVICE_UNAVAILABLE, why)
         };
         let database = self.database.get().and_then(Weak::upgrade).ok_or_else(unavailable)?;
         let role = match database.login_role(&user).await {
