@@ -11,6 +11,9 @@ use super::visit::Visit;
 const AGES_SECONDS: [u64; 14] = [3_600, 2_048, 1_024, 512, 256, 128, 64, 32, 16, 8, 4, 2, 1, 0];
 /// A read of the log ends with the commit that reaches this number of changes.
 const CHANGES_MAX: u32 = 5_000;
+/// The snapshot of a deferrable transaction includes what nodes with faster clocks have acknowledged.
+const NOW: &str =
+    "BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE; SELECT cluster_timestamp(); COMMIT";
 
 /// The last commit and some before it, newest first.
 ///
@@ -19,7 +22,7 @@ const CHANGES_MAX: u32 = 5_000;
 async fn recent_commits(visit: &Visit<'_>) -> Result<Vec<Vec<String>>, Error> {
     let timestamp =
         |text: &str| moment::number(text).ok_or_else(|| Error::internal("a timestamp is malformed"));
-    let now = timestamp(&visit.rows("SELECT cluster_timestamp()").await?.concat().concat())?;
+    let now = timestamp(&visit.rows(NOW).await?.concat().concat())?;
     // The windows that may hold the last commit lie between these bounds, which ascend.
     let mut bounds = AGES_SECONDS.map(|age| now.minus_micros(age * 1_000_000)).to_vec();
     let mut commits = Vec::new();
@@ -27,18 +30,21 @@ async fn recent_commits(visit: &Visit<'_>) -> Result<Vec<Vec<String>>, Error> {
         bounds.pop();
         let sql = format!(
             "SELECT txn, commit_ts, count(*), count(DISTINCT shard), string_agg(DISTINCT \"table\", ', '),
-                    (sum(count(*)) OVER () >= {CHANGES_MAX})::text
-             FROM isochrone.changes('{after}', '{upto}', {CHANGES_MAX}) GROUP BY 1, 2 ORDER BY 2 DESC LIMIT 20"
+                    bool_and(op = 'lost')::text, (sum(count(*)) OVER () >= {CHANGES_MAX})::text
+             FROM isochrone.changes('{after}', '{upto}', {CHANGES_MAX})
+             GROUP BY 1, 2 ORDER BY 2 DESC, 1 DESC LIMIT 20"
         );
-        let mut found = visit.rows(&sql).await?;
-        let Some(newest) = found.first() else { continue };
-        let (last, is_cut) = (timestamp(&newest[1])?, newest[5] == "true");
-        found.iter_mut().for_each(|commit| commit.truncate(5));
-        commits = found;
-        if !is_cut {
+        let found = visit.rows(&sql).await?;
+        let Some([_, last, .., is_cut]) = found.first().map(Vec::as_slice) else { continue };
+        // A report of lost history is no commit.
+        let is_commit = |row: &&Vec<String>| row[5] == "false";
+        commits.splice(..0, found.iter().filter(is_commit).map(|row| row[..5].to_vec()));
+        if is_cut == "true" {
+            let last = timestamp(last)?;
+            bounds = vec![last, Timestamp(last.0.midpoint(upto.0)), upto];
+        } else if found.iter().any(|row| is_commit(&row)) {
             break;
         }
-        bounds = vec![last, Timestamp(last.0.midpoint(upto.0)), upto];
     }
     Ok(commits)
 }
@@ -71,7 +77,7 @@ async fn commits(visit: &Visit<'_>) -> Result<String, Error> {
         Row { link, ..cells.into() }
     };
     let columns = ["transaction", "timestamp", "rows", "shards", "tables"];
-    let recent = table(&visit.view, "Recent commits", &columns, recent.into_iter().map(row));
+    let recent = table(&visit.view, "Some recent commits", &columns, recent.into_iter().map(row));
     Ok(journey(visit, &format!("{txn:016x}"), at).await? + &recent)
 }
 

@@ -139,4 +139,17 @@ async fn the_console_shows_the_last_commit_after_large_ones() {
         let txn: String = client.query_one(last, &[]).await.unwrap().get(0);
         assert!(page.contains(&format!("Transaction {txn} committed")), "{statements:?}: {page}");
     }
+
+    // The log reports that the history of a purged table is lost, which is no commit.
+    let txn: String = client.query_one(last, &[]).await.unwrap().get(0);
+    for sql in [
+        "CREATE TABLE gone (k int)",
+        "INSERT INTO gone VALUES (1)",
+        "DROP TABLE gone",
+        "PURGE DROPPED TABLE gone",
+    ] {
+        client.batch_execute(sql).await.unwrap();
+    }
+    let (_, page) = server.http_get("/commits");
+    assert!(page.contains(&format!("Transaction {txn} committed")), "{page}");
 }
