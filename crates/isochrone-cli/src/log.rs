@@ -132,6 +132,19 @@ async fn run_command(args: LogArgs) -> Result<i32> {
     }
 }
 
+/// Where the next read ends. If no other follows, it must include what nodes with faster clocks have
+/// acknowledged, as the snapshot of a deferrable transaction does.
+async fn end_of_read(client: &Client, follow: bool) -> Result<Timestamp> {
+    if !follow {
+        client.batch_execute("BEGIN ISOLATION LEVEL SERIALIZABLE READ ONLY DEFERRABLE").await?;
+    }
+    let now: i64 = client.query_one("SELECT cluster_timestamp()", &[]).await?.get(0);
+    if !follow {
+        client.batch_execute("COMMIT").await?;
+    }
+    Ok(Timestamp(now as u64))
+}
+
 /// Reads over one connection. `from` follows what was shown.
 async fn read(args: &LogArgs, from: &mut String) -> Result<i32> {
     let connection = Connection::open(&args.url).await.context("cannot connect")?;
@@ -149,9 +162,7 @@ async fn read(args: &LogArgs, from: &mut String) -> Result<i32> {
     let query = client.prepare(&query).await?;
     let colour = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     loop {
-        let now =
-            Timestamp(client.query_one("SELECT cluster_timestamp()", &[]).await?.get::<_, i64>(0) as u64)
-                .to_string();
+        let now = end_of_read(client, args.follow).await?.to_string();
         // A read that is a little behind pushes no commit.
         tokio::time::sleep(POLL).await;
         while *from != now {
