@@ -119,6 +119,9 @@ fn nodes_and_shards(status: &Status) -> String {
             shard.load
         ));
     }
+    if survey.shards.len() > SHARDS_MAX {
+        lines.push(format!("and {} more shards", survey.shards.len() - SHARDS_MAX));
+    }
     lines.join("\n") + "\n\n"
 }
 
