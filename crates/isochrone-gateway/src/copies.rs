@@ -78,14 +78,15 @@ impl Database {
     pub(crate) fn confined_keys(&self, keys: &[&[u8]]) -> Vec<bool> {
         let root = self.catalog().current();
         let policy = self.policy_under(&root);
-        if !policy.has_pinned() && !keys.iter().any(|key| self.is_declared(key)) {
+        let declared = self.declared_among(keys);
+        if !policy.has_pinned() && declared.is_empty() {
             return Vec::new();
         }
         // The policy knows neither the tables and indexes that a transaction has made, nor the keys that it
         // pins. It may be that of another catalog if one has arrived meanwhile.
         let is_current = self.catalog().current().stamp == root.stamp;
         let is_known = |key: &[u8]| match keyspace::table_of(key) {
-            Some(keyspace::FIRST_USER_TABLE..) if !is_current || self.is_declared(key) => false,
+            Some(keyspace::FIRST_USER_TABLE..) if !is_current || declared.contains(key) => false,
             Some(id @ keyspace::FIRST_USER_TABLE..keyspace::LARGE_OBJECTS) => {
                 let index = keyspace::user_index_of(key).map_or(0, |(_, index)| index);
                 let entry = root.everywhere().find_map(|catalog| catalog.table_by_key_id(id));

@@ -17,7 +17,7 @@ pub(crate) mod detached;
 pub(crate) mod exposure;
 mod review;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
@@ -116,11 +116,14 @@ impl Database {
         all.any(|own| own.spans.iter().any(|(record, _)| record.keys.range.start.starts_with(prefix)))
     }
 
-    /// Has a schema change declared a pin for this key, which the committed catalog may lack?
-    pub(crate) fn is_declared(&self, key: &[u8]) -> bool {
+    /// Those of the keys for which a schema change has declared a pin, which the committed catalog may lack.
+    pub(crate) fn declared_among<'k>(&self, keys: &[&'k [u8]]) -> BTreeSet<&'k [u8]> {
         let declared = lock(&self.schema.places.declared);
-        let all = keyspace::table_of(key).and_then(|table| declared.get(&table));
-        all.into_iter().flatten().filter_map(Weak::upgrade).any(|own| own.span_of(key).is_some())
+        let is_declared = |key: &&[u8]| {
+            let all = keyspace::table_of(key).and_then(|table| declared.get(&table));
+            all.into_iter().flatten().filter_map(Weak::upgrade).any(|own| own.span_of(key).is_some())
+        };
+        keys.iter().copied().filter(is_declared).collect()
     }
 
     /// Declares the storage of a definition that the catalog of its database does not have yet.
