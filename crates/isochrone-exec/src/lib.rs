@@ -371,11 +371,11 @@ impl<'a> Exec<'a> {
         mut row: Vec<Datum>,
     ) -> Result<Vec<Datum>, Error> {
         for item in items {
-            let v = operators::ops::apply_item(item, RowRef::Slice(&row), self).await?;
+            let v = operators::apply::apply_item(item, RowRef::Slice(&row), self).await?;
             row.push(v);
         }
         self.reserve(reserve, 1).await?;
-        operators::ops::eval_all(exprs, RowRef::Slice(&row), self)
+        operators::rowwise::eval_all(exprs, RowRef::Slice(&row), self)
     }
 }
 

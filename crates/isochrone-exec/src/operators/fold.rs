@@ -8,7 +8,7 @@ use isochrone_plan::scalar::eval::{RowRef, eval};
 use isochrone_types::{Datum, Error, SqlState};
 
 use crate::Exec;
-use crate::operators::ops::eval_all;
+use crate::operators::rowwise::eval_all;
 
 /// See the module.
 #[derive(Clone, Default)]

@@ -1,6 +1,7 @@
 //! The operators that read rows and compute with them. [`ops`] starts and steps them.
 
 pub(crate) mod append;
+pub(crate) mod apply;
 pub(crate) mod branches;
 pub(crate) mod computed;
 pub(crate) mod demand;
@@ -11,6 +12,7 @@ pub(crate) mod function;
 pub(crate) mod group;
 pub(crate) mod intake;
 pub(crate) mod join;
+pub(crate) mod limit;
 pub(crate) mod lookup;
 pub(crate) mod memo;
 pub(crate) mod ops;
@@ -18,6 +20,7 @@ pub(crate) mod past;
 pub(crate) mod prefetch;
 pub(crate) mod pushdown;
 pub(crate) mod repeat;
+pub(crate) mod rowwise;
 pub(crate) mod runs;
 pub(crate) mod scan;
 pub(crate) mod segments;

@@ -2,22 +2,22 @@
 
 mod pipeline;
 
+use std::future::ready;
+
 use isochrone_kv::BoxFuture;
-use isochrone_plan::batch::{BATCH_BYTES, BATCH_ROWS, Batch};
+use isochrone_plan::batch::{BATCH_ROWS, Batch};
 use isochrone_plan::expr::{Expr, Kind};
-use isochrone_plan::node::{ApplyItem, Intake, Node, NodeOp, Scan};
+use isochrone_plan::node::{Node, NodeOp, Scan};
 use isochrone_plan::rel::SetOpKind;
-use isochrone_plan::scalar::eval::{RowRef, eval, eval_filter, eval_some, sub_value};
-use isochrone_syntax::ast::LockWait;
-use isochrone_types::{Datum, Error, SqlState};
+use isochrone_types::{Datum, Error};
 
 use crate::operators::computed::VirtualRun;
 use crate::operators::demand::{self, Ramp, Surplus};
 use crate::operators::distinct::{DistinctRun, SetOpRun};
 use crate::operators::function::FunctionRun;
 use crate::operators::group::AggregateRun;
-use crate::operators::intake::Watch;
 use crate::operators::join::JoinRun;
+use crate::operators::limit::LimitRun;
 use crate::operators::lookup::LookupRun;
 use crate::operators::pushdown::Pushdown;
 use crate::operators::repeat::{LateralRun, RecursiveRun};
@@ -25,9 +25,8 @@ use crate::operators::scan::{Role, ScanRun};
 use crate::operators::sorter::SortRun;
 use crate::operators::spool::{self, HashLookupRun};
 use crate::operators::window::WindowRun;
-use crate::operators::{memo, prefetch};
+use crate::operators::{apply, rowwise};
 use crate::parallel::gather::Gather;
-use crate::writes::row_locks;
 use crate::{BATCH_WORK, Exec};
 
 /// An operator in progress.
@@ -59,9 +58,7 @@ enum Run {
     Aggregate(Box<AggregateRun>),
     Distinct(Box<DistinctRun>),
     Sort(Box<SortRun>),
-    /// Rows still to give and to skip, and its watch over consumed records; for WITH TIES the keys of the
-    /// last row within the limit.
-    Limit(Box<Op>, Option<(Option<u64>, u64, Watch)>, Option<Vec<Datum>>),
+    Limit(Box<LimitRun>),
     OneTimeFilter(Box<Op>, Option<bool>),
     HashLookup(Option<Box<HashLookupRun>>),
     Lateral(Box<LateralRun>),
@@ -93,7 +90,7 @@ impl Op {
             NodeOp::Aggregate { input, .. } => Run::Aggregate(Box::new(AggregateRun::new(input))),
             NodeOp::Distinct { input, .. } => Run::Distinct(Box::new(DistinctRun::new(input))),
             NodeOp::Sort { input, .. } => Run::Sort(Box::new(SortRun::new(input))),
-            NodeOp::Limit { input, .. } => Run::Limit(Box::new(Op::new(input)), None, None),
+            NodeOp::Limit { input, .. } => Run::Limit(Box::new(LimitRun::new(input))),
             NodeOp::OneTimeFilter { input, .. } => Run::OneTimeFilter(Box::new(Op::new(input)), None),
             NodeOp::HashLookup { .. } => Run::HashLookup(None),
             NodeOp::Lateral { left, .. } => Run::Lateral(Box::new(LateralRun::new(left))),
@@ -170,7 +167,7 @@ impl Op {
     }
 
     /// Before the first batch: leaves out so many first rows, if it can do that without reading them.
-    fn skip(&mut self, node: &Node, rows: u64) -> bool {
+    pub(super) fn skip(&mut self, node: &Node, rows: u64) -> bool {
         match (&mut self.run, &node.op) {
             (Run::Scan(run), NodeOp::Scan(scan)) => run.skip_entries(scan, rows),
             (Run::Compute(op, _), NodeOp::Project { input, exprs, .. }) => {
@@ -285,367 +282,83 @@ impl Op {
         }
     }
 
-    async fn step(&mut self, node: &Node, x: &mut Exec<'_>) -> Result<Option<Batch>, Error> {
+    /// Runs the operator until it has a batch. Each kind gets a future of its own, so that the compiler does not
+    /// merge them all into one function, and an operator's step takes only the memory and stack that it needs.
+    fn step<'a>(
+        &'a mut self,
+        node: &'a Node,
+        x: &'a mut Exec<'_>,
+    ) -> BoxFuture<'a, Result<Option<Batch>, Error>> {
         let wanted = self.wanted();
         match (&mut self.run, &node.op) {
-            (Run::One(done), NodeOp::One) => {
-                if std::mem::replace(done, true) {
-                    return Ok(None);
-                }
-                Ok(Some(Batch::from_columns(Vec::new(), 1)))
+            (Run::One(done), _) => {
+                let row = (!std::mem::replace(done, true)).then(|| Batch::from_columns(Vec::new(), 1));
+                Box::pin(ready(Ok(row)))
             }
-            (Run::Scan(run), NodeOp::Scan(scan)) => run.next(scan, x).await,
+            (Run::Scan(run), NodeOp::Scan(scan)) => Box::pin(run.next(scan, x)),
             (Run::Virtual(run), NodeOp::Virtual { table, columns, filter, .. }) => {
-                run.next(&*table.0, columns, filter.as_ref(), x).await
+                Box::pin(run.next(&*table.0, columns, filter.as_ref(), x))
             }
-            (Run::Values(at), NodeOp::Values { rows, reserve, items, ranges }) => {
-                if *at >= rows.len() {
-                    return Ok(None);
-                }
-                let mut batch = Batch::empty(node.cols.len());
-                if !items.is_empty() {
-                    batch.push_row(
-                        x.with_items(&items[ranges[*at].clone()], &rows[*at], reserve, Vec::new()).await?,
-                    );
-                    *at += 1;
-                    return Ok(Some(batch));
-                }
-                let end = (*at + BATCH_ROWS.min(x.state.demand)).min(rows.len());
-                x.reserve(reserve, end - *at).await?;
-                let cx = x.cx();
-                let mut bytes = 0;
-                for row in &rows[*at..end] {
-                    let values =
-                        row.iter().map(|e| eval(e, RowRef::NONE, &cx)).collect::<Result<Vec<_>, _>>()?;
-                    bytes += values.iter().map(Datum::extent).sum::<usize>();
-                    batch.push_row(values);
-                    *at += 1;
-                    if bytes >= BATCH_BYTES {
-                        break;
-                    }
-                }
-                Ok(Some(batch))
-            }
-            (Run::Function(run), NodeOp::Function { calls, items }) => {
+            (Run::Values(at), _) => Box::pin(rowwise::values(at, node, x)),
+            (Run::Function(run), NodeOp::Function { calls, items }) => Box::pin(async move {
                 let run = match run {
                     Some(r) => r,
                     None => run.insert(FunctionRun::open(calls, items, x).await?),
                 };
                 run.next(calls, node.cols.len(), x).await
+            }),
+            (Run::OneTimeFilter(input, holds), _) => {
+                Box::pin(rowwise::one_time_filter(input, holds, node, x))
             }
-            (Run::OneTimeFilter(input, holds), NodeOp::OneTimeFilter { input: source, condition }) => {
-                if holds.is_none() {
-                    *holds = Some(x.exprs(condition, &[]).await?.iter().all(Datum::is_true));
-                }
-                if *holds == Some(true) { input.next(source, x).await } else { Ok(None) }
-            }
-            (Run::HashLookup(run), NodeOp::HashLookup { input, keys, values }) => {
+            (Run::HashLookup(run), NodeOp::HashLookup { input, keys, values }) => Box::pin(async move {
                 let run = match run {
                     Some(r) => r,
                     None => run.insert(Box::new(HashLookupRun::open(input, values, x)?)),
                 };
                 run.next(input, keys, x).await
-            }
+            }),
             (Run::Lateral(run), NodeOp::Lateral { kind, left, right, binds }) => {
-                run.next(*kind, left, right, binds, x).await
+                Box::pin(run.next(*kind, left, right, binds, x))
             }
             (Run::Recursive(run), NodeOp::Recursive { all, left, right, work }) => {
-                run.next(*all, left, right, *work, x).await
+                Box::pin(run.next(*all, left, right, *work, x))
             }
             (Run::WorkTable(at), NodeOp::WorkTable(work)) => {
                 *at += 1;
-                Ok(x.state.work_tables.get(work).and_then(|batches| batches.get(*at - 1)).cloned())
+                Box::pin(ready(Ok(x
+                    .state
+                    .work_tables
+                    .get(work)
+                    .and_then(|batches| batches.get(*at - 1))
+                    .cloned())))
             }
-            (Run::Window(run), NodeOp::Window { input, window }) => run.next(input, window, x).await,
-            (Run::Input(input), NodeOp::Filter { input: source, predicate, reserve }) => {
-                while let Some(mut b) = input.next_for(Some(node), source, x).await? {
-                    x.reserve(reserve, b.len()).await?;
-                    let keep = eval_filter(predicate, &b, &x.cx())?;
-                    b.retain(&keep);
-                    if !b.is_empty() {
-                        return Ok(Some(b));
-                    }
-                }
-                Ok(None)
+            (Run::Window(run), NodeOp::Window { input, window }) => Box::pin(run.next(input, window, x)),
+            (Run::Input(input), NodeOp::Filter { .. }) => Box::pin(rowwise::filter(input, node, x)),
+            (Run::Input(input), _) => Box::pin(rowwise::lock(input, node, x)),
+            (Run::Compute(input, rest), NodeOp::Project { .. }) => {
+                Box::pin(rowwise::project(input, rest, node, x))
             }
-            (Run::Compute(input, rest), NodeOp::Project { input: source, exprs, reserve }) => {
-                let next = match rest.take() {
-                    Some(b) => Some(b),
-                    None => input.next_for(Some(node), source, x).await?,
-                };
-                let Some(mut b) = next else { return Ok(None) };
-                let wanted = b.len().min(x.state.demand);
-                x.reserve(reserve, wanted).await?;
-                let cx = x.cx();
-                let (out, done) = if reserve.is_empty() {
-                    let mut columns: Vec<Vec<Datum>> = Vec::with_capacity(exprs.len());
-                    let mut done = wanted;
-                    for e in exprs {
-                        let column = eval_some(e, &b, 0..done, &cx)?;
-                        done = column.len();
-                        columns.push(column);
-                    }
-                    for c in &mut columns {
-                        c.truncate(done);
-                    }
-                    (Batch::from_columns(columns, done), done)
-                } else {
-                    // Sequences are taken from row by row, from left to right.
-                    let mut out = Batch::empty(exprs.len());
-                    let mut bytes = 0;
-                    while out.len() < wanted && bytes < BATCH_BYTES {
-                        let row = RowRef::Batch(&b, out.len());
-                        let values =
-                            exprs.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?;
-                        bytes += values.iter().map(Datum::extent).sum::<usize>();
-                        out.push_row(values);
-                    }
-                    let done = out.len();
-                    (out, done)
-                };
-                if done < b.len() {
-                    *rest = Some(b.split_off(done));
-                }
-                Ok(Some(out))
-            }
-            (Run::Compute(input, rest), NodeOp::Apply { input: source, items }) => {
-                let next = match rest.take() {
-                    Some(b) => Some(b),
-                    None => input.next(source, x).await?,
-                };
-                let Some(mut b) = next else { return Ok(None) };
-                let mut columns: Vec<Vec<Datum>> = vec![Vec::new(); items.len()];
-                let (mut done, mut bytes) = (0, 0);
-                // The next call of a volatile routine must see what the statement does with this row.
-                let mut rows = b.len();
-                for item in items.iter().filter(|_| x.plan.calls) {
-                    item.leaves(&mut |leaf| if matches!(leaf, ApplyItem::Routine(call, ..) if call.routine.volatility == isochrone_types::Volatility::Volatile) { rows = 1; });
-                }
-                while done < rows && bytes < BATCH_BYTES {
-                    if rows > 1 {
-                        prefetch::for_items(items, (&b, done), x).await;
-                    }
-                    let mut values = Vec::with_capacity(items.len());
-                    for item in items {
-                        // An item may use those before it.
-                        let value = apply_item(item, RowRef::Mixed(&b, done, &values), x).await?;
-                        bytes += value.extent();
-                        values.push(value);
-                    }
-                    for (c, v) in columns.iter_mut().zip(values) {
-                        c.push(v);
-                    }
-                    done += 1;
-                }
-                if done < b.len() {
-                    *rest = Some(b.split_off(done));
-                }
-                for c in columns {
-                    b.push_column(c);
-                }
-                Ok(Some(b))
-            }
-            (Run::Input(input), NodeOp::Lock { input: source, plan }) => {
-                if plan.targets.iter().any(|target| target.wait != LockWait::Wait) {
-                    // Nor does its scan wait in a queue for hot rows.
-                    x.txn.hold_snapshot();
-                }
-                let mut out = Batch::empty(node.cols.len());
-                while out.is_empty() {
-                    let Some(b) = input.next(source, x).await? else { return Ok(None) };
-                    for at in 0..b.len() {
-                        x.pause(1).await?;
-                        row_locks::announce(plan, &b, at, x).await;
-                        if let Some(row) = row_locks::lock_rows(plan, b.row(at), x).await? {
-                            out.push_row(row);
-                        }
-                    }
-                }
-                Ok(Some(out))
-            }
-            (Run::Join(run), NodeOp::HashJoin { .. } | NodeOp::LoopJoin { .. }) => run.next(node, x).await,
-            (Run::Append(run), NodeOp::Append(append)) => run.next(node, append, wanted, x).await,
-            (Run::Lookup(run), _) => run.next(node, wanted, x).await,
-            (Run::Aggregate(run), _) => run.next(node, x).await,
-            (Run::Distinct(run), _) => run.next(node, x).await,
-            (Run::Sort(run), _) => run.next(node, x).await,
-            (Run::Limit(input, left, last), NodeOp::Limit { input: source, limit, offset, ties }) => {
-                let (rest, skip, watch) = match left {
-                    Some(l) => l,
-                    None => {
-                        let (limit, offset) = limit_values(limit.as_ref(), offset.as_ref(), x)?;
-                        if let Some(rows) = limit.into_iter().chain(wanted.map(|rows| rows as u64)).min() {
-                            input.want(
-                                source,
-                                usize::try_from(rows.saturating_add(offset)).unwrap_or(demand::ALL),
-                            );
-                        }
-                        let is_skipped = offset > 0 && input.skip(source, offset);
-                        left.insert((limit, if is_skipped { 0 } else { offset }, Watch::begin(x)))
-                    }
-                };
-                let demand = x.state.demand;
-                loop {
-                    if *rest == Some(0) && last.is_none() {
-                        if source.intake == Intake::Ahead {
-                            Box::pin(watch.check_end(input, source, x)).await?;
-                        }
-                        return Ok(None);
-                    }
-                    if source.has_effects {
-                        x.state.demand = demand::of_limit(demand, *skip, *rest);
-                    }
-                    let Some(mut b) = input.next(source, x).await? else { return Ok(None) };
-                    let from = (*skip).min(b.len() as u64);
-                    *skip -= from;
-                    let mut to = match rest {
-                        Some(n) => (from + *n).min(b.len() as u64),
-                        None => b.len() as u64,
-                    };
-                    if let Some(n) = rest {
-                        *n -= to - from;
-                    }
-                    if *rest == Some(0) && !ties.is_empty() {
-                        to = end_of_ties(&b, to as usize, ties, last, x)? as u64;
-                    }
-                    if from > 0 || to < b.len() as u64 {
-                        watch.refuse_skipping(source, "LIMIT or OFFSET", x)?;
-                    }
-                    if to > from {
-                        if from > 0 || to < b.len() as u64 {
-                            b.slice(from as usize, to as usize);
-                        }
-                        return Ok(Some(b));
-                    }
-                }
-            }
-            (Run::SetOp(run), _) => run.next(node, x).await,
-            (Run::Cte(at), NodeOp::Cte { id, slots, .. }) => {
+            (Run::Compute(input, rest), _) => Box::pin(apply::next(input, rest, node, x)),
+            (Run::Join(run), _) => Box::pin(run.next(node, x)),
+            (Run::Append(run), NodeOp::Append(append)) => Box::pin(run.next(node, append, wanted, x)),
+            (Run::Lookup(run), _) => Box::pin(run.next(node, wanted, x)),
+            (Run::Aggregate(run), _) => Box::pin(run.next(node, x)),
+            (Run::Distinct(run), _) => Box::pin(run.next(node, x)),
+            (Run::Sort(run), _) => Box::pin(run.next(node, x)),
+            (Run::Limit(run), _) => Box::pin(run.next(node, wanted, x)),
+            (Run::SetOp(run), _) => Box::pin(run.next(node, x)),
+            (Run::Cte(at), NodeOp::Cte { id, slots, .. }) => Box::pin(async move {
                 let source =
                     x.plan.ctes[*id].as_ref().ok_or_else(|| Error::internal("a WITH query has no plan"))?;
                 spool::read(source, slots, at, x).await
-            }
-            _ => Err(Error::internal("an operator's state does not fit its node")),
+            }),
+            _ => Box::pin(ready(Err(wrong_node()))),
         }
     }
 }
 
-/// Where the rows end that tie with `last`, or else with the row before `end`. `last` is set while more may follow.
-fn end_of_ties(
-    b: &Batch,
-    mut end: usize,
-    ties: &[Expr],
-    last: &mut Option<Vec<Datum>>,
-    x: &Exec<'_>,
-) -> Result<usize, Error> {
-    let keys = |r| eval_all(ties, RowRef::Batch(b, r), x);
-    let wanted = last.take().map_or_else(|| keys(end - 1), Ok)?;
-    while end < b.len() && keys(end)? == wanted {
-        end += 1;
-    }
-    *last = (end == b.len()).then_some(wanted);
-    Ok(end)
-}
-
-/// The values of expressions for a row.
-pub(crate) fn eval_all(exprs: &[Expr], row: RowRef<'_>, x: &Exec<'_>) -> Result<Vec<Datum>, Error> {
-    let cx = x.cx();
-    exprs.iter().map(|e| eval(e, row, &cx)).collect()
-}
-
-/// LIMIT and OFFSET as numbers.
-pub(crate) fn limit_values(
-    limit: Option<&Expr>,
-    offset: Option<&Expr>,
-    x: &Exec<'_>,
-) -> Result<(Option<u64>, u64), Error> {
-    let cx = x.cx();
-    let limit = match limit.map(|e| eval(e, RowRef::NONE, &cx)).transpose()?.and_then(|d| d.as_i64()) {
-        None => None,
-        Some(n) if n < 0 => {
-            return Err(Error::new(
-                SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
-                "LIMIT must not be negative",
-            ));
-        }
-        Some(n) => Some(n as u64),
-    };
-    let offset = match offset.map(|e| eval(e, RowRef::NONE, &cx)).transpose()?.and_then(|d| d.as_i64()) {
-        None => 0,
-        Some(n) if n < 0 => {
-            return Err(Error::new(
-                SqlState::INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE,
-                "OFFSET must not be negative",
-            ));
-        }
-        Some(n) => n as u64,
-    };
-    Ok((limit, offset))
-}
-
-/// The value of an Apply's item for a row.
-pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'_>) -> Result<Datum, Error> {
-    x.pause(1).await?;
-    match item {
-        ApplyItem::Sub { sub, kind, left, binds } => {
-            let mut values = Vec::with_capacity(binds.len());
-            let left_values = {
-                let cx = x.cx();
-                for (_, e) in binds {
-                    values.push(eval(e, row, &cx)?);
-                }
-                left.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?
-            };
-            for ((k, _), v) in binds.iter().zip(values) {
-                x.state.outers[*k] = v;
-                x.state.calls.forget(*k);
-            }
-            let key = memo::key(*sub, x);
-            if let Some(answer) = key.as_ref().and_then(|key| x.state.memo.answers.get(key)) {
-                return sub_value(kind, &left_values, answer, &x.cx());
-            }
-            let before = x.state.transient();
-            let answer = x.run_sub(*sub, kind).await?;
-            let value = sub_value(kind, &left_values, &answer, &x.cx())?;
-            // What the subquery held is gone with it.
-            let held = x.state.transient().saturating_sub(before);
-            x.state.release_since(before);
-            if let Some(key) = key {
-                memo::remember(key, answer, held, x);
-            }
-            Ok(value)
-        }
-        ApplyItem::Branches(branching, branches) => {
-            crate::operators::branches::run(*branching, branches, row, x).await
-        }
-        ApplyItem::Routine(call, args, reserve) => {
-            x.reserve(reserve, 1).await?;
-            let args = eval_all(args, row, x)?;
-            if call.routine.strict && args.iter().any(Datum::is_null) {
-                return Ok(Datum::Null);
-            }
-            let outer = x.before_call()?;
-            let value = x.txn.session()?.invoke(call, args, Vec::new()).await;
-            x.after_call(outer).and(value)
-        }
-        ApplyItem::SetVal { sequence, value, called } => {
-            let (value, called) = {
-                let cx = x.cx();
-                (eval(value, row, &cx)?, eval(called, row, &cx)?)
-            };
-            let (Some(v), Some(called)) = (value.as_i64(), called.as_bool()) else {
-                return Ok(Datum::Null);
-            };
-            x.txn.before_effect().await?;
-            x.sequences.set(*sequence, v, called).await?;
-            Ok(Datum::Int8(v))
-        }
-        ApplyItem::Waiting { call, args } => {
-            let args = {
-                let cx = x.cx();
-                args.iter().map(|e| eval(e, row, &cx)).collect::<Result<Vec<_>, _>>()?
-            };
-            crate::functions::waiting::run(*call, args, x).await
-        }
-    }
+/// An operator was stepped with a node of another kind.
+#[cold]
+pub(super) fn wrong_node() -> Error {
+    Error::internal("an operator's state does not fit its node")
 }

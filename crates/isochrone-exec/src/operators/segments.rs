@@ -8,7 +8,8 @@ use isochrone_plan::scalar::eval::RowRef;
 use isochrone_types::{Datum, Error};
 
 use crate::Exec;
-use crate::operators::ops::{Op, eval_all};
+use crate::operators::ops::Op;
+use crate::operators::rowwise::eval_all;
 
 enum Segment {
     NotBegun,

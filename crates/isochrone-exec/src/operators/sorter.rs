@@ -14,7 +14,7 @@ use isochrone_plan::scalar::eval::eval_batch;
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
 
-use crate::operators::ops::limit_values;
+use crate::operators::limit::limit_values;
 use crate::operators::pushdown::translate;
 use crate::operators::runs::{self, Header, Merge};
 use crate::operators::segments::Segments;

@@ -15,8 +15,8 @@ use isochrone_types::{Datum, Error};
 use rustc_hash::FxHashMap;
 
 use crate::Exec;
-use crate::operators::ops::eval_all;
 use crate::operators::repeat::Scoped;
+use crate::operators::rowwise::eval_all;
 use crate::operators::stored;
 
 /// The rows that a node has given so far.

@@ -19,7 +19,8 @@ use isochrone_types::{
 
 use crate::Exec;
 use crate::operators::fold::Folding;
-use crate::operators::ops::{Op, eval_all};
+use crate::operators::ops::Op;
+use crate::operators::rowwise::eval_all;
 
 /// A window in progress.
 pub(crate) struct WindowRun {

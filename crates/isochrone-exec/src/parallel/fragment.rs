@@ -19,7 +19,7 @@ use isochrone_types::{SessionInfo, Settings, Type, Volatility, cast};
 
 use super::Tables;
 use crate::Exec;
-use crate::operators::ops::limit_values;
+use crate::operators::limit::limit_values;
 use crate::operators::pushdown::translate::fixed;
 use crate::operators::scan::is_divisible;
 
