@@ -9,7 +9,7 @@ use std::hash::Hasher;
 use isochrone_kv::sort::{Runs, stable_order};
 use isochrone_plan::batch::{BATCH_ROWS, Batch};
 use isochrone_plan::expr::Kind;
-use isochrone_plan::node::{Node, NodeOp};
+use isochrone_plan::node::{Intake, Node, NodeOp};
 use isochrone_plan::scalar::eval::eval_batch;
 use isochrone_types::{Datum, Error, Interrupt, compare, hash};
 use rustc_hash::FxHasher;
@@ -214,8 +214,10 @@ async fn sort(segments: &mut Segments, node: &Node, x: &mut Exec<'_>) -> Result<
     };
     let (limit, offset) =
         limit_values(top.as_ref().map(|t| &t.0), top.as_ref().and_then(|t| t.1.as_ref()), x)?;
+    // One more row tells the limit that it would leave out consumed records.
+    let extra = offset.saturating_add(u64::from(input.intake != Intake::None));
     let wanted =
-        limit.and_then(|limit| usize::try_from(limit.saturating_add(offset)).ok()).unwrap_or(usize::MAX);
+        limit.and_then(|limit| usize::try_from(limit.saturating_add(extra)).ok()).unwrap_or(usize::MAX);
     // Keys that are no columns become further columns.
     let (mut by, mut computed) = (Vec::new(), Vec::new());
     for key in keys {

@@ -90,10 +90,7 @@ impl Planner<'_, '_> {
         let skipped = skipped.filter(|rows| rows.is_finite()).unwrap_or(0.0);
         let limit = limit.map(|e| self.count(e)).transpose()?;
         let offset = offset.map(|e| self.count(e)).transpose()?;
-        // The limit itself must see the consumed records that it would leave out.
-        let is_exact = !self.binder.calls.may_take_records()
-            && ties.is_empty()
-            && !limit.iter().chain(&offset).any(Expr::is_volatile);
+        let is_exact = ties.is_empty() && !limit.iter().chain(&offset).any(Expr::is_volatile);
         let inner = Goal {
             rows: Some((given + skipped).max(1.0)).filter(|rows| rows.is_finite()),
             top: limit.clone().filter(|_| is_exact).map(|limit| (limit, offset.clone())),
