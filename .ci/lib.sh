@@ -120,14 +120,15 @@ fuzz() {
   python3 -c 'import psycopg' 2>/dev/null || python=/usr/bin/python3
   "$python" -c 'import psycopg' 2>/dev/null || need python3-psycopg
   ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
-    "$python" -B "compat/sql/$1.py" "${@:2}"
+    "$python" -Bm "harness.compat.sql.$1" "${@:2}"
 }
 
 # against_etcd OPTION..: compares random requests with a real etcd.
 against_etcd() {
   need etcd ip unshare /usr/bin/python3
   /usr/bin/python3 -c 'import etcd3' 2>/dev/null || need python3-etcd3
-  ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} compat/etcd/differential.py "$@"
+  ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
+    /usr/bin/python3 -m harness.compat.etcd.differential "$@"
 }
 
 # Prints the steps, the skips and the count, and exits. The harness reports a test that skipped itself as

@@ -18,7 +18,7 @@ table() {
   row upgrade-from-3 120 tests upgrade_from "$version_3"
   row upgrade-from-4 120 tests upgrade_from "$version_4"
 
-  row harness 10 binary harness/selftest.py
+  row harness 10 binary python3 -m harness.selftest
   row examples 15 binary examples
   row packages 15 binary packages
   row install 120 nothing install_from_git
@@ -166,8 +166,8 @@ input() {
   echo "$path"
 }
 
-# workspace FOLDER: prints where a folder of compat/ installs. A change of its scripts gives a new place.
-workspace() { echo "$cache/$1-$(cat compat/"$1"/*.py | cksum | cut -d' ' -f1)"; }
+# workspace FOLDER: prints where a folder of checks installs. A change of its scripts gives a new place.
+workspace() { echo "$cache/$1-$(shopt -s nullglob; cat {,harness/}compat/"$1"/*.py | cksum | cut -d' ' -f1)"; }
 
 # use_release COMMIT: unless ISOCHRONE_BEFORE is given, builds it in the profile of that commit's own tests.
 use_release() {
@@ -233,11 +233,19 @@ upgrade_from() {
 
 # Steps that run a script of compat/
 
+# program SCRIPT: prints Python's argument for a file in compat/, or else for a module of the package.
+# SCRIPT is relative to compat/ or harness/compat/, and has no extension.
+program() {
+  local name=compat/$1
+  name=${name#compat/../}
+  if [ -f "$name.py" ]; then echo "$name.py"; else echo "-mharness.${name//\//.}"; fi
+}
+
 # judge SCRIPT OPTION..: runs a script that enters a namespace by itself, after it has installed its clients.
 judge() {
   [ "$(id -u)" = 0 ] || skip "namespaces need root"
   use_python
-  python3 "compat/$1.py" "${@:2}"
+  python3 "$(program "$1")" "${@:2}"
 }
 
 # isolated SCRIPT OPTION..: runs any other script with only loopback.
@@ -245,7 +253,7 @@ isolated() {
   need "${POSTGRES_BINDIR:-/usr/lib/postgresql/15/bin}/initdb"
   use_python
   python3 -c 'import sys, harness.namespaces as n; sys.exit(n.isolated(*sys.argv[1:]))' \
-    "compat/$1.py" "${@:2}"
+    "$(program "$1")" "${@:2}"
 }
 
 fuzzer() { isolated "sql/$1" --nodes 3 --seed "$seed" "${@:2}"; }

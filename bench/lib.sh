@@ -2,7 +2,7 @@
 # NODES nodes of BIN, with --memory MEMORY, stand beside as many servers of PostgreSQL, with PG_SETTINGS. All have fsync on.
 # A script can set `rival` to another option of the harness, or to nothing. `use pg|iso|via` chooses PostgreSQL, node 1 or node 2.
 rival=${rival---postgres=${PG_SETTINGS:-}}
-[ -n "${HARNESS_WORK:-}" ] || ISOCHRONE_LOG=warn exec "$(dirname "$0")/../harness/cli.py" servers --nodes "${NODES:-1}" ${rival:+"$rival"} \
+[ -n "${HARNESS_WORK:-}" ] || ISOCHRONE_LOG=warn exec "$(dirname "$0")/../harness/cli.sh" servers --nodes "${NODES:-1}" ${rival:+"$rival"} \
   --binary "${BIN:-${ISOCHRONE_BIN:-${CARGO_TARGET_DIR:-target}/release/isochrone}}" --memory "${MEMORY:-}" -- bash "$0" "$@"
 cd "$HARNESS_WORK"
 PG=$POSTGRES_BINDIR iso=${iso_pids%% *} http_ports=($iso_http)

@@ -1,6 +1,6 @@
 # Sourced. Machines 192.0.2.1 to 4 as network namespaces; the script itself runs in a fifth, in a temporary directory.
 set -euo pipefail
-harness=$(realpath "$(dirname "$0")/../harness/cli.py")
+harness=$(realpath "$(dirname "$0")/../harness/cli.sh")
 [ -n "${HARNESS_WORK:-}" ] || exec "$harness" hosts 4 -- bash "$0"
 bin=$(realpath "${ISOCHRONE_BIN:-target/release/isochrone}")
 cd "$HARNESS_WORK"

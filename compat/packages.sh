@@ -4,9 +4,11 @@
 #   ISOCHRONE_BIN=target/release/isochrone compat/packages.sh
 #
 # The package is installed in a mount namespace, on overlays, so the machine stays as it is. Needs root, dpkg,
-# and what examples.py needs.
+# and what harness/compat/examples.py needs.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/..")
+
+examples() { env -C "$root" python3 -m harness.compat.examples; }
 
 # Runs in the directory of the packages, in a mount namespace of its own.
 try_debian_package() {
@@ -26,7 +28,7 @@ try_debian_package() {
   dpkg --install package.deb
   getent passwd isochrone
   setpriv --reuid isochrone --regid isochrone --clear-groups /usr/bin/isochrone version
-  TMPDIR=/tmp ISOCHRONE_BIN=/usr/bin/isochrone "$root/compat/examples.py"
+  TMPDIR=/tmp ISOCHRONE_BIN=/usr/bin/isochrone examples
   dpkg --purge isochrone
   [ ! -e /usr/bin/isochrone ]
 }
@@ -43,6 +45,6 @@ cd "$work"
 "$root/packaging/release.sh" "$binary"
 ls -l
 tar -xzf ./*.tar.gz
-ISOCHRONE_BIN=$(echo "$work"/isochrone-*/bin/isochrone) "$root/compat/examples.py"
+ISOCHRONE_BIN=$(echo "$work"/isochrone-*/bin/isochrone) examples
 unshare --mount "$root/compat/packages.sh" --inside
 echo "packages: the tarball and the Debian package run the examples"

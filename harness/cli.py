@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The harness for shell scripts. A COMMAND finds an empty directory in $HARNESS_WORK."""
 
 import argparse
@@ -8,7 +7,6 @@ import re
 import sys
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
 from harness.checks import Failure
 from harness.namespaces import HOST, ON_HOST, add_hosts, isolate
 from harness.nodes import BINARY, Cluster, default_port

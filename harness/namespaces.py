@@ -5,8 +5,8 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from .checks import require
-from .processes import Child, directory, run
+from harness.checks import require
+from harness.processes import Child, directory, run
 
 IS_ISOLATED = "HARNESS_ISOLATED" in os.environ
 HOST, HUB = "192.0.2.{n}", "192.0.2.9"

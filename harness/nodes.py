@@ -11,9 +11,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from .checks import WAIT_SECONDS_MAX, require, until
-from .postgres import VERSION
-from .processes import Process, directory, free_port, run, show
+from harness.checks import WAIT_SECONDS_MAX, require, until
+from harness.postgres import VERSION
+from harness.processes import Process, directory, free_port, run, show
 
 BINARY = Path(os.environ.get("ISOCHRONE_BIN", "target/release/isochrone")).resolve()
 STOP_SIGNAL = signal.Signals["SIG" + os.environ.get("STOP_SIGNAL", "KILL")]

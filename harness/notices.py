@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Prints the licences and notices of the crates and data in this machine's build of the binary."""
 
 import json
@@ -8,7 +7,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parents[1]
+from harness import ROOT
+
 NOTICE = re.compile(r"(?i)((un)?licen[cs]e|copying|copyright|notice)(?!.*\.rs$)")
 DATA = {"Data for text search": "crates/isochrone-types/src/search/text_search/data/README.md"}
 

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from .checks import require, until
-from .processes import Process, directory, free_port, run
+from harness.checks import require, until
+from harness.processes import Process, directory, free_port, run
 
 # If it is set, Isochrone imitates this major version, and is compared with it.
 VERSION = os.environ.get("POSTGRES_VERSION", "")

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from .checks import CommandFailure, Failure, until
+from harness.checks import CommandFailure, Failure, until
 
 STOP_SECONDS_MAX = 60
 # Below the ports of outgoing connections, so that none of those takes the port of a node that is down.

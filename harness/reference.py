@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Writes the references of commands, settings, metrics and system tables.
 
     docs/reference/generate.py BINARY           rewrites the pages
@@ -20,10 +19,10 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+from harness import ROOT
 from harness.nodes import Cluster
 
-HERE = Path(__file__).resolve().parent
+PAGES = ROOT / "docs/reference"
 NOTICE = "<!-- Do not edit. Run `docs/reference/generate.py BINARY` to update this page. -->"
 # The caller's terminal width, time zone and PG* variables must not reach the pages.
 ENVIRONMENT = {"PATH": os.environ["PATH"], "ISOCHRONE_LOG": "error", "COLUMNS": "100"}
@@ -38,7 +37,7 @@ SETTABLE = {
 
 def descriptions(section: str) -> dict[str, str]:
     parser = configparser.ConfigParser(interpolation=None)
-    parser.read(HERE / "descriptions.ini", encoding="utf-8")
+    parser.read(PAGES / "descriptions.ini", encoding="utf-8")
     return dict(parser[section])
 
 
@@ -167,7 +166,7 @@ def metrics() -> Iterator[str]:
     )
     kinds: dict[str, str] = {}
     helps: dict[str, str] = {}
-    for path in sorted(HERE.parents[1].glob("crates/*/src/**/*.rs")):
+    for path in sorted(ROOT.glob("crates/*/src/**/*.rs")):
         source = path.read_text(encoding="utf-8")
         constants = dict(re.findall(r'const (\w+): &str =\s*"(isochrone_\w+)"', source))
         for kind, is_macro, literal, constant, text in use.findall(source):
@@ -199,13 +198,13 @@ def main() -> int:
         }
     status = 0
     for title, blocks in pages.items():
-        path = HERE / f"{title.replace(' ', '-')}.md"
+        path = PAGES / f"{title.replace(' ', '-')}.md"
         opening = [f"# {title.capitalize()}", NOTICE, wrap(describe("introductions", title))]
         text = "\n\n".join(opening + blocks) + "\n"
         if not arguments.check:
             path.write_text(text, encoding="utf-8")
         elif (stored := path.read_text(encoding="utf-8")) != text:
-            print(f"{path} is stale; run {sys.argv[0]} {binary}")
+            print(f"{path} is stale; run python3 -m harness.reference {binary}")
             print(*difflib.unified_diff(stored.splitlines(), text.splitlines(), lineterm=""), sep="\n")
             status = 1
     return status

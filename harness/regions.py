@@ -2,10 +2,10 @@
 
 import dataclasses
 
-from .checks import until
-from .faults import delay
-from .nodes import Cluster
-from .processes import run
+from harness.checks import until
+from harness.faults import delay
+from harness.nodes import Cluster
+from harness.processes import run
 
 REGIONS = ["us", "eu", "ap"]
 # So many looks in a row must find all shards in place, because a new zone is noticed a little later.

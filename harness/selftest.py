@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks the promises of the harness with $ISOCHRONE_BIN.
 
 Needs root, iproute2, nftables, a C compiler, curl and PostgreSQL.
@@ -10,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness import ROOT
 from harness.checks import check, eventually
 from harness.faults import (
     SlowDisks,
@@ -23,7 +22,7 @@ from harness.namespaces import HOST, ON_HOST, add_hosts, isolate
 from harness.nodes import Cluster
 from harness.processes import Process, attempt, directory, run
 
-SERVERS = [sys.executable, "-B", str(Path(__file__).with_name("cli.py")), "servers"]
+SERVERS = [sys.executable, "-Bm", "harness.cli", "servers"]
 FAILURES = {
     "a failure shows the node's log": ("exit 3", Cluster.READY),
     "a panic fails the run": ("echo panicked >>$iso_data.log", "node1 has panicked"),
@@ -45,7 +44,7 @@ def check_endings(work: Path) -> None:
         with Process(work / "script", [*SERVERS, "--", "sh", "-c", action]) as script:
             check(what, script.wait(120) and shown in script.output() and is_clean(), script.output())
     keeper = "from harness.processes import *\nwith directory(keep=True): print('begun'); signal.pause()"
-    options = {"cwd": Path(__file__).parents[1], "env": os.environ | {"TMPDIR": str(work)}}
+    options = {"cwd": ROOT, "env": os.environ | {"TMPDIR": str(work)}}
     with Process(work / "script", [sys.executable, "-Buc", keeper], signal.SIGKILL, **options) as script:
         script.await_output("begun")
     eventually("a killed script names the directory that it keeps", lambda: "logs are in" in script.output())

@@ -22,10 +22,11 @@ ISOCHRONE_PGO=record cargo build --release --locked --target-dir "$out/record"
 rm -rf "$out/runs"
 # A node writes its counts when it exits.
 export LLVM_PROFILE_FILE=$out/runs/%p.profraw STOP_SIGNAL=TERM
-bench/headline.py --binary "$recording" --runs 1 --seconds 3 --scale 3 --pause 0 pgbench sysbench
+python3 -m harness.bench.headline --binary "$recording" --runs 1 --seconds 3 --scale 3 --pause 0 \
+  pgbench sysbench
 BIN=$recording SECS=1 RUNS=1 CLIENTS=8 SCALE=1 PAUSE=0 bench/pgbench.sh
 BIN=$recording RUNS=1 bench/tpch.sh
-ISOCHRONE_BIN=$recording bench/shapes.py --rows 50000 --runs 11
+ISOCHRONE_BIN=$recording python3 -m harness.bench.shapes --rows 50000 --runs 11
 # Brief, so that it shapes only the code that the benchmarks do not reach.
 "$recording" sim --seeds 12 --seconds 20
 # A function with counts of zero is optimised for size, and one that is left out for speed. Zeros are kept only

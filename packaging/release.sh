@@ -19,7 +19,7 @@ if [[ $("$bin" version 2>&1) != *"recorded profile: yes"* ]]; then
 fi
 put 755 bin/isochrone <"$bin"
 put 644 share/doc/isochrone/copyright <"$here/../LICENSE"
-"$here/notices.py" | put 644 share/doc/isochrone/THIRD-PARTY-NOTICES
+(cd "$here/.." && python3 -Bm harness.notices) | put 644 share/doc/isochrone/THIRD-PARTY-NOTICES
 put 644 share/doc/isochrone/RUST-NOTICES.html <"$(rustc --print sysroot)/share/doc/rust/COPYRIGHT-library.html"
 "$bin" completions bash | put 644 share/bash-completion/completions/isochrone
 "$bin" completions zsh | put 644 share/zsh/vendor-completions/_isochrone

@@ -10,9 +10,9 @@ import argparse, collections, contextlib, itertools, sys
 
 from psycopg import pq
 
-import parallel, settings
 from generate import IDS, Generator
 from servers import Client, difference, isochrone, postgres
+from harness.compat.sql import parallel, settings
 from harness.nodes import Cluster
 from harness.postgres import VERSION
 

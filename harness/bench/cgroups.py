@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from systems import System
+from harness.bench.systems import System
 
 PERIOD_US = 20_000
 

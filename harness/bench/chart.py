@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Draws the manual's chart of the headline benchmark from the table in its page, so that the two agree.
 
     bench/chart.py >docs/images/headline.svg
@@ -7,9 +6,10 @@
 import itertools
 import math
 from html import escape
-from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[1] / "docs/reference/performance.md"
+from harness import ROOT
+
+PAGE = ROOT / "docs/reference/performance.md"
 WIDTH, ROW, TOP = 750, 24, 52
 # The axis is logarithmic, so that half and twice the rate are equally far from the middle.
 MIDDLE, DOUBLING = 510, 80

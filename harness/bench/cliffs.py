@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Looks for ordinary work that costs much more than on PostgreSQL 15, or whose cost grows faster.
 
     ISOCHRONE_BIN=target/release/isochrone bench/cliffs.py [--nodes 3] [--only PATTERN] [--isolation LEVEL]
@@ -24,14 +23,11 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-sys.path.append(str(HERE.parent / "compat/sql"))
-sys.path.append(str(HERE.parent))
-from measure import PostgresSession, Session, Statement, sent_messages
-from servers import Answer, difference, postgres
-
+from compat.sql.servers import Answer, difference, postgres
+from harness.compat.sql.measure import PostgresSession, Session, Statement, sent_messages
 from harness.nodes import Cluster
 
+HERE = Path(__file__).resolve().parent
 LEVELS = ("read committed", "repeatable read", "serializable")
 RUNS_MAX = 7
 PROBE_SECONDS_MAX = 0.3  # After this long a probe is not run again, once it has had two runs.

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Reads of a table that is ten times a server's memory, on three nodes and on PostgreSQL.
 
     cargo build --release && sudo bench/cold.py
@@ -22,10 +21,9 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cgroups import cgroups, confine, own_cgroup
-from headline import CLIENTS_PER_NODE, SHARDS, split
-from systems import System, isochrone, number, postgres
-
+from harness.bench.cgroups import cgroups, confine, own_cgroup
+from harness.bench.headline import CLIENTS_PER_NODE, SHARDS, split
+from harness.bench.systems import System, isochrone, number, postgres
 from harness.nodes import BINARY
 from harness.processes import run
 

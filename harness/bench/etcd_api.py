@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares etcd's API on three nodes with three members of etcd: puts, linearizable reads and watches.
 
     sudo bench/etcd_api.py [--binary target/release/isochrone] [--seconds 5] [--rounds 3]
@@ -18,13 +17,9 @@ import sys
 import time
 from pathlib import Path
 
-import etcd_load as wire
-
-sys.path.append(str(Path(__file__).resolve().parent.parent / "compat" / "etcd"))
-
-from cluster import NODES, address, read, three
-
+from bench import etcd_load as wire
 from harness.checks import require
+from harness.compat.etcd.cluster import NODES, address, read, three
 from harness.namespaces import isolate
 from harness.nodes import BINARY
 from harness.processes import directory, run

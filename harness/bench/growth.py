@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """One node whose data grows to many times its memory, and then loses half of it.
 
     cargo build --release && sudo bench/growth.py
@@ -19,10 +18,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from cgroups import cgroups, own_cgroup
-from headline import print_heading, require
-from systems import System, number
-
+from harness.bench.cgroups import cgroups, own_cgroup
+from harness.bench.headline import print_heading, require
+from harness.bench.systems import System, number
 from harness.checks import within
 from harness.nodes import BINARY, Cluster
 

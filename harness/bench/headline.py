@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The headline benchmark: three nodes with many shards, against PostgreSQL with two synchronous standbys.
 
     cargo build --release && bench/headline.py
@@ -30,9 +29,8 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from systems import System, isochrone, number, postgres
-from tpcc.workload import MIX, TABLES, Tpcc
-
+from harness.bench.systems import System, isochrone, number, postgres
+from harness.bench.tpcc import MIX, TABLES, Tpcc
 from harness.checks import until
 from harness.nodes import BINARY
 from harness.processes import run

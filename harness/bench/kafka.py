@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures topics against their aims: the rate of producing, the delay to a consumer, and the cost of publishing.
 
     ISOCHRONE_BIN=target/release/isochrone bench/kafka.py [--only produce|latency|publish] [--seconds 20]
@@ -27,12 +26,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "compat" / "kafka"))
-
-import brokers
-from brokers import MIB, RECORD_BYTES, percentile, sql
-
 from harness.checks import require
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import MIB, RECORD_BYTES, percentile, sql
 
 REQUEST_RECORDS = 1000
 NO_LEADER = (5, 6)

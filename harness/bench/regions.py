@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """TPC-C on three regions 100 ms apart, with warehouses by region and a global table of items.
 
     bench/regions.py                    both parts, with three nodes in each region
@@ -16,7 +15,6 @@ import argparse
 import re
 import statistics
 import subprocess
-import sys
 import tempfile
 import threading
 from collections import Counter, defaultdict
@@ -24,9 +22,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
-from tpcc.workload import MIX, TABLES, Tpcc
-
+from harness.bench.tpcc import MIX, TABLES, Tpcc
 from harness.checks import check, require
 from harness.regions import REGIONS, Regions, region_of
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What spreading data costs, and what more nodes gain.
 
     cargo build --release && sudo bench/scaling.py
@@ -30,10 +29,10 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import headline
-from cgroups import cgroups, confine, own_cgroup, processor_limits
-from headline import Benchmark, Run, drive, require
-from systems import System, isochrone
+from harness.bench import headline
+from harness.bench.cgroups import cgroups, confine, own_cgroup, processor_limits
+from harness.bench.headline import Benchmark, Run, drive, require
+from harness.bench.systems import System, isochrone
 
 RANGE_BYTES = 8 << 20
 # For each node of a capped cluster. Its tenants fill about four ranges.

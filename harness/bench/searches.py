@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Searches a table by text, trigram and range on Isochrone and on PostgreSQL 15, in turns.
 
     ISOCHRONE_BIN=target/release/isochrone bench/searches.py [--rows 1000000] [--nodes 3] [--plans]
@@ -11,16 +10,14 @@ Needs PostgreSQL's server and psycopg 3.
 
 import argparse
 import itertools
-import pathlib
 import random
 import re
 import statistics
 import string
 import sys
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "compat/sql"))
-from measure import Session, Statement, both
-from servers import difference
+from compat.sql.servers import difference
+from harness.compat.sql.measure import Session, Statement, both
 
 MATCHES = 10
 ROWS_READ_MAX = 1000

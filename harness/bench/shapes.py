@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Times the everyday statements of shapes.sql on Isochrone and on PostgreSQL 15, in turns.
 
     ISOCHRONE_BIN=target/release/isochrone bench/shapes.py [--only PATTERN] [--plans]
@@ -21,10 +20,9 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "compat/sql"))
-import settings
-from measure import TIMED_OUT, ExplainError, Session, Statement, both
-from servers import difference
+from compat.sql.servers import difference
+from harness.compat.sql import settings
+from harness.compat.sql.measure import TIMED_OUT, ExplainError, Session, Statement, both
 
 HERE = pathlib.Path(__file__).resolve().parent
 VARIABLE = re.compile(r"(?<!:)([:$])([a-z_]+\d?)")

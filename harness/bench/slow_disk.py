@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Loads on three nodes whose disks write only a few megabytes a second, beside small commits and splits.
 
     cargo build --release && sudo bench/slow_disk.py
@@ -20,10 +19,9 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cgroups import cgroups, own_cgroup
-from headline import print_heading, require
-from systems import System
-
+from harness.bench.cgroups import cgroups, own_cgroup
+from harness.bench.headline import print_heading, require
+from harness.bench.systems import System
 from harness.faults import disk
 from harness.nodes import BINARY, Cluster
 from harness.processes import directory

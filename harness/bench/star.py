@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """What more nodes gain for a report: a star join with aggregation on three and on nine capped nodes.
 
     cargo build --release && sudo bench/star.py
@@ -22,10 +21,9 @@ import sys
 import time
 from pathlib import Path
 
-from cgroups import cgroups, confine, own_cgroup, processor_limits
-from headline import print_heading
-from systems import WAIT_SECONDS_MAX, System, isochrone
-
+from harness.bench.cgroups import cgroups, confine, own_cgroup, processor_limits
+from harness.bench.headline import print_heading
+from harness.bench.systems import WAIT_SECONDS_MAX, System, isochrone
 from harness.checks import require, until
 from harness.nodes import BINARY
 from harness.processes import run

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """How fast subscriptions apply pgbench's transactions, beside how fast the same cluster runs them.
 
     cargo build --release && bench/subscription.py [--nodes 3] [--scale 10] [--clients 30] [--seconds 10]
@@ -13,8 +12,7 @@ import argparse
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from systems import System, isochrone, number, postgres
-
+from harness.bench.systems import System, isochrone, number, postgres
 from harness.checks import require, until
 from harness.nodes import BINARY
 from harness.postgres import POSTGRES

@@ -5,14 +5,12 @@ import dataclasses
 import os
 import re
 import subprocess
-import sys
 import time
 import urllib.request
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
 from harness.checks import until
 from harness.nodes import Cluster
 from harness.postgres import FOR_BENCHMARKS, primary

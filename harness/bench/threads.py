@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """How evenly the threads of a node share their work, under sharded writes on three nodes.
 
     cargo build --release && bench/threads.py
@@ -17,9 +16,8 @@ import tempfile
 from collections import Counter
 from pathlib import Path
 
-from headline import CLIENTS_PER_NODE, drive, split
-from systems import isochrone
-
+from harness.bench.headline import CLIENTS_PER_NODE, drive, split
+from harness.bench.systems import isochrone
 from harness.nodes import BINARY
 
 SHARDS = 16

@@ -1,11 +1,11 @@
 """The files of TPC-C beside this one, with the sizes that they need."""
 
 import dataclasses
-from pathlib import Path
 
+from harness import ROOT
 from harness.processes import run
 
-FILES = Path(__file__).resolve().parent
+FILES = ROOT / "bench/tpcc"
 # Each table, and its column that names a warehouse.
 TABLES = {
     "warehouse": "w_id",

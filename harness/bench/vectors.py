@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Measures the recall and rate of nearest-neighbour searches on Isochrone and on pgvector, in turns.
 
     ISOCHRONE_BIN=target/release/isochrone POSTGRES_BINDIR=DIR bench/vectors.py [--rows 100000] [--grow]
@@ -9,7 +8,6 @@ Needs numpy, psycopg 3 and a PostgreSQL server with pgvector, such as that of co
 """
 
 import argparse
-import pathlib
 import statistics
 import struct
 import sys
@@ -20,8 +18,7 @@ import numpy as np
 import psycopg
 from numpy.typing import NDArray
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "compat/sql"))
-from servers import isochrone, postgres
+from compat.sql.servers import isochrone, postgres
 
 Points: TypeAlias = NDArray[np.float32]
 NEIGHBOURS = 10

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Uses the console in a real browser, while three nodes work, one dies, and all are restarted.
 
     ISOCHRONE_BIN=target/release/isochrone compat/console.py [--pictures DIRECTORY] [--seconds 20]
@@ -13,14 +12,11 @@ import base64
 import contextlib
 import json
 import os
-import sys
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-
-sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 from harness.checks import CommandFailure, check, eventually, until
 from harness.namespaces import isolate

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks the Kubernetes manifests, the compose file and the Prometheus files without a container engine.
 
     cargo build --release && sudo compat/deployment.py
@@ -24,13 +23,13 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+from harness import ROOT
 from harness.checks import Failure, check, require, within
 from harness.namespaces import HUB, add_hosts, isolate
 from harness.nodes import BINARY
 from harness.processes import Process, attempt, directory, run, show
 
-PACKAGING = Path(__file__).resolve().parent.parent / "packaging"
+PACKAGING = ROOT / "packaging"
 USER = 65532
 PASSWORD = "first password"
 WAIT_SECONDS_MAX = 150

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Causes incidents on a cluster, and solves each with the commands that docs/guides/runbook.md gives for it.
 
     cargo build --release && sudo compat/drills.py
@@ -15,9 +14,8 @@ import shutil
 import time
 from pathlib import Path
 
-from deployment import PACKAGING, get, query, until, workspace
-
 from harness.checks import check
+from harness.compat.deployment import PACKAGING, get, query, until, workspace
 from harness.nodes import Cluster, fixed_port
 from harness.processes import Process, attempt, run
 

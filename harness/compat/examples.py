@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the examples of the README and the tutorials as the pages have them, and compares their output.
 
     ISOCHRONE_BIN=target/release/isochrone compat/examples.py
@@ -12,13 +11,9 @@ import contextlib
 import os
 import re
 import shlex
-import sys
 import textwrap
-from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path.append(str(ROOT))
-
+from harness import ROOT
 from harness.checks import check, require
 from harness.namespaces import isolate
 from harness.nodes import BINARY, Cluster

@@ -2,7 +2,7 @@
 
 import shutil
 
-from scenario import PROGRAMS, Scenario, expect, pypi
+from harness.compat.apps.scenario import PROGRAMS, Scenario, expect, pypi
 
 INSTALL = pypi("apache-airflow==3.3.2", "apache-airflow-providers-postgres==7.1.2", "sqlalchemy==2.1.10")
 ERRORS = {"42P01"}  # `db migrate` logs itself before the table of logs exists.

@@ -1,6 +1,6 @@
 """DBOS: three workers run workflows of two transactional steps. Two clients race to enqueue each."""
 
-from scenario import Scenario, expect, pypi
+from harness.compat.apps.scenario import Scenario, expect, pypi
 
 INSTALL = pypi("dbos==3.9.0", "sqlalchemy==2.1.10", "psycopg[binary]==3.3.11")
 ERRORS: set[str] = set()

@@ -9,7 +9,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from scenario import Scenario, expect
+from harness.compat.apps.scenario import Scenario, expect
 
 INSTALL = 'micromamba create -q -y -p "$PWD/env" -c conda-forge gitea=1.25.5'
 ERRORS: set[str] = set()

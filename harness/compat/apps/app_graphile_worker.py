@@ -3,7 +3,7 @@
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
-from scenario import PROGRAMS, Scenario
+from harness.compat.apps.scenario import PROGRAMS, Scenario
 
 INSTALL = "npm install --silent --ignore-scripts --prefix . graphile-worker@0.18.0"
 ERRORS = {"42P01"}  # It looks for its table of migrations before it creates it.

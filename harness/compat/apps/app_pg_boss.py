@@ -2,7 +2,7 @@
 
 import shutil
 
-from scenario import PROGRAMS, Scenario
+from harness.compat.apps.scenario import PROGRAMS, Scenario
 
 INSTALL = "npm install --silent --ignore-scripts --prefix . pg-boss@12.40.0"
 ERRORS: set[str] = set()

@@ -1,6 +1,6 @@
 """Prefect: a server and two workers run a deployment, whose tasks share a concurrency limit."""
 
-from scenario import Scenario, expect, pypi
+from harness.compat.apps.scenario import Scenario, expect, pypi
 
 INSTALL = pypi("prefect==3.9.8", "sqlalchemy==2.1.10", "asyncpg==0.32.0")
 ERRORS: set[str] = set()

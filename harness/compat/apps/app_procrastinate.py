@@ -1,6 +1,6 @@
 """procrastinate: three workers run jobs that two clients defer, some with locks and some with a retry."""
 
-from scenario import Scenario, pypi
+from harness.compat.apps.scenario import Scenario, pypi
 
 INSTALL = pypi("procrastinate==3.10.0", "psycopg[binary]==3.3.11")
 ERRORS: set[str] = set()

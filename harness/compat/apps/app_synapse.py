@@ -5,7 +5,7 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from scenario import Scenario, expect, pypi
+from harness.compat.apps.scenario import Scenario, expect, pypi
 
 INSTALL = pypi("matrix-synapse==1.163.2", "psycopg2-binary==2.9.13")
 ERRORS = {"40001"}  # It runs at REPEATABLE READ, and retries.

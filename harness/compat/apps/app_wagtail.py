@@ -1,6 +1,6 @@
 """Wagtail: its project template migrates, three editors publish pages at once, and the site searches them."""
 
-from scenario import Scenario, pypi
+from harness.compat.apps.scenario import Scenario, pypi
 
 INSTALL = pypi("wagtail==8.1.1", "psycopg[binary]==3.3.11")
 ERRORS: set[str] = set()

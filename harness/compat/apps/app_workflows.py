@@ -2,10 +2,11 @@
 
 import contextlib
 
-import app_dbos
 import psycopg
-from app_dbos import WORKERS
-from scenario import Scenario
+
+from harness.compat.apps import app_dbos
+from harness.compat.apps.app_dbos import WORKERS
+from harness.compat.apps.scenario import Scenario
 
 INSTALL = app_dbos.INSTALL
 # A node's death may abort transactions or leave their outcome unknown. The results must be right anyway.

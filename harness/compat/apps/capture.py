@@ -9,16 +9,14 @@ import shutil
 import subprocess
 import sys
 
-from proxy import Error, Proxy, Session
 from psycopg.conninfo import conninfo_to_dict
-from run import application, install
-from scenario import Scenario
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
-import servers
-from measure import Statement
-
+from compat.sql import servers
 from harness.checks import require
+from harness.compat.apps.proxy import Error, Proxy, Session
+from harness.compat.apps.run import application, install
+from harness.compat.apps.scenario import Scenario
+from harness.compat.sql.measure import Statement
 from harness.namespaces import isolated
 
 # Strings, quoted names and comments, in which a semicolon does not end a statement.
@@ -116,7 +114,7 @@ def captured(name: str, cache: pathlib.Path) -> tuple[bytes, list[Statement]]:
     """Returns the dump and the statements. The application runs only if they are not in the cache."""
     saved = directory(name, cache)
     if not (saved / "statements.json").exists():
-        require(f"{name} could not be captured", isolated(__file__, name, cache) == 0)
+        require(f"{name} could not be captured", isolated("-m", __spec__.name, name, cache) == 0)
     statements = []
     for entry in json.loads((saved / "statements.json").read_text()):
         values = tuple(None if value is None else bytes.fromhex(value) for value in entry["values"])

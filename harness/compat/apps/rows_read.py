@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares the rows that the applications' statements read on grown tables with those of PostgreSQL 15.
 
     ISOCHRONE_BIN=target/release/isochrone compat/apps/rows_read.py [--examples N] [NAME..]
@@ -19,13 +18,12 @@ import re
 import subprocess
 import sys
 
-from capture import captured, dump
-from grow import grow
-from run import NAMES
-
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
-import settings
-from measure import (
+from compat.sql.servers import POSTGRES
+from harness.compat.apps.capture import captured, dump
+from harness.compat.apps.grow import grow
+from harness.compat.apps.run import NAMES
+from harness.compat.sql import settings
+from harness.compat.sql.measure import (
     OFFENDERS_SHARE_MAX,
     TIMED_OUT,
     ExplainError,
@@ -34,8 +32,6 @@ from measure import (
     both,
     excessive,
 )
-from servers import POSTGRES
-
 from harness.namespaces import isolate
 
 CATALOG = re.compile(r"\b(?:FROM|JOIN)\s+\"?(?:pg_|information_schema)", re.IGNORECASE)

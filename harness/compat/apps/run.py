@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs unmodified applications with several workers, against PostgreSQL 15 and against three nodes.
 
     ISOCHRONE_BIN=target/release/isochrone compat/apps/run.py [--only SERVER] [--cache DIR] [NAME..]
@@ -23,12 +22,10 @@ import time
 from types import ModuleType
 
 import psycopg
-from proxy import Error, Proxy
-from scenario import Scenario, expect, three_nodes
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
-import servers
-
+from compat.sql import servers
+from harness.compat.apps.proxy import Error, Proxy
+from harness.compat.apps.scenario import Scenario, expect, three_nodes
 from harness.namespaces import isolated
 
 NAMES = sorted(path.stem[4:].replace("_", "-") for path in pathlib.Path(__file__).parent.glob("app_*.py"))
@@ -37,7 +34,7 @@ SERVERS = "postgres", "isochrone"
 
 def application(name: str) -> ModuleType:
     """A module with the shell command INSTALL, the SQLSTATEs ERRORS, and run(), which returns a summary."""
-    return importlib.import_module("app_" + name.replace("-", "_"))
+    return importlib.import_module("harness.compat.apps.app_" + name.replace("-", "_"))
 
 
 def install(command: str, cache: pathlib.Path) -> pathlib.Path:
@@ -104,7 +101,8 @@ def main() -> bool:
     for name in options.names:
         install(application(name).INSTALL, cache)
         for server in [options.only] if options.only else SERVERS:
-            passed &= isolated(__file__, "--inside", "--only", server, "--cache", cache, name) == 0
+            arguments = "--inside", "--only", server, "--cache", cache, name
+            passed &= isolated("-m", __spec__.name, *arguments) == 0
     return passed
 
 

@@ -6,19 +6,18 @@ import pathlib
 import shlex
 import signal
 import subprocess
-import sys
 import urllib.request
 from collections.abc import Callable
 from typing import Any
 
 import psycopg
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
+from harness import ROOT
 from harness.checks import until
 from harness.nodes import Cluster
 from harness.postgres import VERSION
 
-PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
+PROGRAMS = ROOT / "compat/apps/programs"
 WAIT_SECONDS_MAX = 600
 
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Loads the schemas of applications into three nodes, and then loads their dumps again.
 
     ISOCHRONE_BIN=target/release/isochrone compat/apps/schemas.py [--pagila DIR] [--temporal DIR] [FILE..]
@@ -12,8 +11,7 @@ import pathlib
 import subprocess
 import sys
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "sql"))
-from servers import POSTGRES, cluster, postgres
+from compat.sql.servers import POSTGRES, cluster, postgres
 
 PAGILA, TEMPORAL = "5ba5a57", "6805caea59"
 COUNT_ROWS = r"""SELECT format('SELECT %L, count(*) FROM %I.%I', relname, nspname, relname)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Kills a gateway in the middle of loads. Their rows must go, while a load and a restore elsewhere go on.
 
     ISOCHRONE_BIN=target/release/isochrone compat/endurance/cleanup.py
@@ -13,9 +12,9 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from nodes import brokers
 
 from harness.checks import check, check_sequence, until
+from harness.compat.endurance.nodes import brokers
 
 ROWS = 6000  # Enough to be written in bulk.
 DROPPED_AT = "SELECT as_of FROM isochrone.dropped_tables WHERE table_name = 'dropped'"

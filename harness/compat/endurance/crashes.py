@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that the real storage engine loses nothing when processes are killed and disks lose their power.
 
     ISOCHRONE_BIN=target/release/isochrone compat/endurance/crashes.py [--kills 1000] [--power-cuts 200] [--seed S]
@@ -23,10 +22,9 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-import loads
-from nodes import Nodes, brokers, storage_metrics
-
 from harness.checks import CommandFailure, check, require, within
+from harness.compat.endurance import loads
+from harness.compat.endurance.nodes import Nodes, brokers, storage_metrics
 from harness.faults import cut_power, disk, restore_power
 
 NODES = (1, 2, 3, 4)

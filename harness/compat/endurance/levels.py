@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """The previous release and this one take turns at stores with several levels, value files and range tombstones.
 
     ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone compat/endurance/levels.py
@@ -16,11 +15,11 @@ import struct
 from pathlib import Path
 from typing import Any
 
-import loads
 import psycopg
-from nodes import NODES, Nodes, brokers, storage_metrics
 
 from harness.checks import check, until
+from harness.compat.endurance import loads
+from harness.compat.endurance.nodes import NODES, Nodes, brokers, storage_metrics
 from harness.nodes import BINARY
 
 ROW_BYTES, RECORD_BYTES, STATEMENT_ROWS = 10_000, 20_000, 50

@@ -16,7 +16,6 @@ from typing import Any
 
 import psycopg
 from confluent_kafka import KafkaException, TopicPartition
-from nodes import NODES, brokers, http
 
 from harness.checks import (
     CommandFailure,
@@ -27,6 +26,7 @@ from harness.checks import (
     until,
     within,
 )
+from harness.compat.endurance.nodes import NODES, brokers, http
 
 sql = brokers.sql
 

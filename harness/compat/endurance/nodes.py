@@ -1,16 +1,12 @@
 """A cluster that serves SQL, topics and keys, for the long runs. See `../kafka/brokers.py` for where it runs."""
 
 import re
-import sys
 import urllib.request
 from http.client import HTTPException
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "kafka"))
-
-import brokers
-
 from harness.checks import CommandFailure, check, until
+from harness.compat.kafka import brokers
 from harness.nodes import fixed_port
 
 __all__ = ["brokers"]

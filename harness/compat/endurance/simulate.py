@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the simulator for hundreds of virtual hours, in ranges of seeds that survive an interruption.
 
     ISOCHRONE_BIN=target/release/isochrone compat/endurance/simulate.py DIRECTORY [--hours 500] [--first-range N]

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that latency, memory and disk use stay level under a long mixed load on three nodes.
 
     ISOCHRONE_BIN=target/release/isochrone compat/endurance/steady.py [--minutes 60]
@@ -14,10 +13,9 @@ import re
 import time
 from pathlib import Path
 
-import loads
-from nodes import Nodes, brokers, http
-
 from harness.checks import check, require
+from harness.compat.endurance import loads
+from harness.compat.endurance.nodes import Nodes, brokers, http
 
 MIB = brokers.MIB
 # A quarter of the nodes' memory. A short run may end before the cache is full.

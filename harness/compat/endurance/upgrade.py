@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Upgrades three nodes under load, rolls them back, upgrades them again and finishes.
 
     ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone compat/endurance/upgrade.py
@@ -14,10 +13,9 @@ import functools
 import os
 from pathlib import Path
 
-import loads
-from nodes import NODES, Nodes, brokers
-
 from harness.checks import check, within
+from harness.compat.endurance import loads
+from harness.compat.endurance.nodes import NODES, Nodes, brokers
 from harness.nodes import BINARY
 from harness.processes import run
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs real clients of etcd against three nodes, while the leader and a follower are killed and restarted.
 
     cargo build --release && sudo compat/etcd/clients.py [etcdctl] [patroni] [kubernetes]
@@ -19,12 +18,9 @@ import time
 import traceback
 from pathlib import Path
 
-import drill_etcdctl
-import drill_kubernetes
-import drill_patroni
-from cluster import three
-
 from harness.checks import Failure, passed
+from harness.compat.etcd import drill_etcdctl, drill_kubernetes, drill_patroni
+from harness.compat.etcd.cluster import three
 from harness.namespaces import IS_ISOLATED, isolated
 from harness.nodes import BINARY
 from harness.processes import directory
@@ -130,7 +126,7 @@ def main() -> int:
     # The caller's proxies and client settings must not reach the clients.
     environment = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "ETCDCTL_API": "3"}
     environment |= {"XDG_CACHE_HOME": str(CACHE.parent), "ISOCHRONE_BIN": str(BINARY)}
-    return isolated(*sys.argv, environment=environment)
+    return isolated(*sys.orig_argv[1:], environment=environment)
 
 
 if __name__ == "__main__":

@@ -2,12 +2,10 @@
 
 import json
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 from harness import nodes
 from harness.checks import WAIT_SECONDS_MAX, CommandFailure, until
 

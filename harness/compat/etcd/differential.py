@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """Sends the same random requests to etcd and to Isochrone, and compares answers, errors and watch events.
 
     ISOCHRONE_BIN=target/release/isochrone compat/etcd/differential.py [--requests 100000] [--nodes 3]
@@ -16,14 +15,11 @@ import random
 import re
 import sys
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
-from generator import LEASES, Generator, candidates, may_tie
-from watchers import Inbox, Stuck
-from wire import Message, Node, revision_of
-
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 from harness.checks import until
+from harness.compat.etcd.generator import LEASES, Generator, candidates, may_tie
+from harness.compat.etcd.watchers import Inbox, Stuck
+from harness.compat.etcd.wire import Message, Node, revision_of
 from harness.namespaces import IS_ISOLATED, isolate
 from harness.nodes import Cluster, Etcd
 

@@ -13,7 +13,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from cluster import (
+from harness.checks import check, check_sequence, eventually, repeating, require, until
+from harness.compat.etcd.cluster import (
     COMPACTED,
     NODES,
     Cluster,
@@ -24,8 +25,6 @@ from cluster import (
     refusal,
     url,
 )
-
-from harness.checks import check, check_sequence, eventually, repeating, require, until
 
 LEASE_SECONDS = 15
 # This many operations must succeed before a kill, while the node is dead, and after its restart.

@@ -14,8 +14,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from cluster import COMPACTED, NODES, Cluster, refusal, url
-
 from harness.checks import (
     CommandFailure,
     check,
@@ -25,6 +23,7 @@ from harness.checks import (
     require,
     until,
 )
+from harness.compat.etcd.cluster import COMPACTED, NODES, Cluster, refusal, url
 from harness.processes import Process
 
 VERSION = "1.34.3"

@@ -15,8 +15,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from cluster import NODES, Cluster, address, ask, read
-
 from harness.checks import (
     CommandFailure,
     check,
@@ -25,6 +23,7 @@ from harness.checks import (
     require,
     until,
 )
+from harness.compat.etcd.cluster import NODES, Cluster, address, ask, read
 from harness.postgres import POSTGRES
 
 VERSION = "4.1.6"

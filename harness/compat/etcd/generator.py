@@ -2,7 +2,7 @@
 
 import random
 
-from wire import Message, revision_of
+from harness.compat.etcd.wire import Message, revision_of
 
 KEYS = [b"\0", b"\0\0", b"\0\xff", b"\x01", b"a", b"a\0", b"a\0\0", b"a\0b", b"aa", b"ab", b"a\xff"]
 KEYS += [b"a\xff\xff", b"b", b"b/", b"b/1", b"b/2", b"b/3", b"b0", b"c", b"k" * 300, b"\x80", b"\xff"]

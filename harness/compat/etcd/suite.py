@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the tests of the npm package etcd3 against one node.
 
     ISOCHRONE_BIN=target/release/isochrone compat/etcd/suite.py --work /tmp/etcd3 [--grep watch]
@@ -16,10 +15,9 @@ import os
 import shutil
 from pathlib import Path
 
-from cluster import address
-
 from harness import nodes
 from harness.checks import require
+from harness.compat.etcd.cluster import address
 from harness.namespaces import isolate
 from harness.processes import Process, directory, run
 

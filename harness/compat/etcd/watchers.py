@@ -4,7 +4,7 @@ import collections
 import queue
 from collections.abc import Callable
 
-from wire import WAIT_SECONDS_MAX, Message, Node, Stream
+from harness.compat.etcd.wire import WAIT_SECONDS_MAX, Message, Node, Stream
 
 
 class Stuck(Exception):

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that one faulty link, disk or node does not harm the clients of healthy nodes.
 
     ISOCHRONE_BIN=target/release/isochrone compat/failures/drill.py
@@ -26,12 +25,11 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import NamedTuple
 
-import load
-from hosts import FLAGS, Hosts
-from rule import Round, duration
-
 from harness import faults
 from harness.checks import require, until
+from harness.compat.failures import load
+from harness.compat.failures.hosts import FLAGS, Hosts
+from harness.compat.failures.rule import Round, duration
 from harness.namespaces import HOST, ON_HOST, add_hosts, isolate
 from harness.processes import directory
 

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that a healthy cluster does not take a busy node for a slow one.
 
     ISOCHRONE_BIN=target/release/isochrone compat/failures/full_load.py [--seconds 600]
@@ -12,10 +11,9 @@ import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from hosts import FLAGS, Hosts
-from load import probing
-
 from harness.checks import WAIT_SECONDS_MAX, check, require, until
+from harness.compat.failures.hosts import FLAGS, Hosts
+from harness.compat.failures.load import probing
 from harness.namespaces import HOST, ON_HOST, add_hosts, isolate
 from harness.postgres import POSTGRES
 from harness.processes import run

@@ -2,14 +2,11 @@
 
 import contextlib
 import http.client
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import psycopg
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 from harness.checks import CommandFailure
 from harness.nodes import Cluster
 

@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import psycopg
-from hosts import REQUEST_SECONDS_MAX, Hosts, Rows, requesting
 
 from harness.checks import CommandFailure, repeating, require
+from harness.compat.failures.hosts import REQUEST_SECONDS_MAX, Hosts, Rows, requesting
 
 SHARDS, ACCOUNTS_PER_SHARD, BALANCE = 10, 10, 1000
 ACCOUNTS = SHARDS * ACCOUNTS_PER_SHARD

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Changes a primary key from int to bigint with ALTER TABLE .. CONCURRENTLY, beside eight writers.
 
     ISOCHRONE_BIN=target/release/isochrone compat/failures/rewrite.py --rows 1000000
@@ -11,16 +10,12 @@ Needs psycopg.
 
 import argparse
 import random
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any, Literal, TypeAlias
 
 import psycopg
-
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from harness.checks import check, check_sequence, require, until
 from harness.nodes import Cluster

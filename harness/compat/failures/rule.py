@@ -7,7 +7,7 @@ import math
 import statistics
 from collections.abc import Iterator
 
-from load import History, Statement
+from harness.compat.failures.load import History, Statement
 
 STALL_SECONDS_MAX, RECOVERY_SECONDS = 3, 10
 SLOWDOWN_MAX, SLOWDOWN_SLACK_SECONDS = 3, 0.010

@@ -24,7 +24,6 @@ from confluent_kafka import (
     TopicPartition,
 )
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 from harness.checks import CommandFailure, Failure, require
 from harness.namespaces import isolate
 from harness.nodes import Cluster, fixed_port

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that a node that returns copies about what it has missed of a large partition.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/catch_up.py [--mb 3000] [--missed-mb 600]
@@ -13,10 +12,9 @@ import argparse
 import time
 import urllib.request
 
-import brokers
-from brokers import RECORD_BYTES, sql
-
 from harness.checks import check, require, until
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import RECORD_BYTES, sql
 
 MB = 1_000_000
 AWAY = 3

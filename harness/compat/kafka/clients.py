@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs kcat, confluent-kafka, kafkajs and Java's client against Kafka's port.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/clients.py [--only NAME] [--nodes 1|3]
@@ -25,8 +24,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-import brokers
-from brokers import config, consumer, producer, read, sql, total
 from confluent_kafka import (
     ConsumerGroupState,
     ConsumerGroupTopicPartitions,
@@ -36,7 +33,10 @@ from confluent_kafka import (
     admin,
 )
 
+from harness import ROOT
 from harness.checks import require, until, within
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import config, consumer, producer, read, sql, total
 
 HERE = Path(__file__).resolve().parent
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
@@ -513,8 +513,14 @@ CHECKS: dict[str, Callable[[], None]] = {
 
 def passes(name: str) -> bool:
     began, log = time.monotonic(), Path(f"{name}.log")
-    command = [sys.executable, "-B", str(HERE / "clients.py"), "--check", name]
-    with log.open("a") as out, subprocess.Popen(command, stdout=out, stderr=out, start_new_session=True) as process:
+    command = [sys.executable, "-Bm", __spec__.name, "--check", name]
+    # The working directory is no longer the repository's root.
+    path = os.pathsep.join(filter(None, [os.getenv("PYTHONPATH"), str(ROOT)]))
+    env = os.environ | {"PYTHONPATH": path}
+    with (
+        log.open("a") as out,
+        subprocess.Popen(command, stdout=out, stderr=out, env=env, start_new_session=True) as process,
+    ):
         try:
             process.wait(CHECK_SECONDS_MAX)
         except subprocess.TimeoutExpired:

@@ -17,10 +17,9 @@ from pathlib import Path
 from typing import Any
 
 import psycopg
-from debezium_scenario import PHASES, SETUP, TABLES
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 from harness.checks import until, within
+from harness.compat.kafka.debezium_scenario import PHASES, SETUP, TABLES
 from harness.namespaces import isolate
 from harness.nodes import Cluster
 from harness.postgres import primary

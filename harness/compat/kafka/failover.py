@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that the clients of one version of confluent-kafka go on when a leader moves or is killed.
 
     pip install --target /tmp/confluent-2.4.0 confluent-kafka==2.4.0
@@ -14,12 +13,12 @@ import contextlib
 import functools
 from typing import Any
 
-import brokers
 import confluent_kafka
-from brokers import sql
 from confluent_kafka import OFFSET_BEGINNING, KafkaException, TopicPartition
 
 from harness.checks import CommandFailure, check, check_sequence, require, until
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import sql
 
 TOPIC = "failover"
 RECORDS = 50

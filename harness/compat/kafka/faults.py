@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that no record is lost, stored twice or out of order while nodes are killed and shards move.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/faults.py [--records 1000000] [--seed S]
@@ -24,9 +23,7 @@ from array import array
 from collections.abc import Callable
 from typing import Any
 
-import brokers
 import psycopg
-from brokers import sql
 from confluent_kafka import KafkaException
 
 from harness.checks import (
@@ -38,6 +35,8 @@ from harness.checks import (
     until,
     within,
 )
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import sql
 
 PARTITIONS = 6
 PRODUCERS = 2

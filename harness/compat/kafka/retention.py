@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Checks that disk and memory stay level, and SQL answers, while data passes through a topic with retention.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/retention.py [--gib 10]
@@ -15,10 +14,9 @@ import subprocess
 import threading
 import time
 
-import brokers
-from brokers import MIB, RECORD_BYTES, percentile, sql
-
 from harness.checks import check, repeating, require, within
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import MIB, RECORD_BYTES, percentile, sql
 
 PARTITIONS = 4
 SQL_SECONDS_MAX = 5

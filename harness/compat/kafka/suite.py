@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the integration tests of kafka-python against one node.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/suite.py --work /tmp/kafka-python ['acls or log_dirs']
@@ -16,9 +15,8 @@ import tarfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-import brokers
-
 from harness.checks import require
+from harness.compat.kafka import brokers
 from harness.processes import Process, run
 
 VERSION = "3.0.12"

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the commands of docs/guides/kafka-tools.md, as the page has them, and checks what they do.
 
     ISOCHRONE_BIN=target/release/isochrone compat/kafka/tools.py move
@@ -21,15 +20,16 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import brokers
-from brokers import sql
 from confluent_kafka import TopicPartition
 
+from harness import ROOT
 from harness.checks import check, check_sequence, require, until
+from harness.compat.kafka import brokers
+from harness.compat.kafka.brokers import sql
 from harness.nodes import Cluster, fixed_port
 from harness.processes import Process, run
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
+DOCS = ROOT / "docs"
 OLD, NEW = "127.0.0.1:19092", "127.0.0.1:9092"
 TOPICS = {"orders": 3, "payments": 1}
 REGISTRY = "http://127.0.0.1:8081"

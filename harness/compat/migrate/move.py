@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Moves pagila and Gitea's database from PostgreSQL to three nodes with `isochrone migrate`, under writers.
 
     ISOCHRONE_BIN=target/release/isochrone compat/migrate/move.py [--pagila DIR] [--gitea] [--seed N]
@@ -16,17 +15,14 @@ import contextlib
 import pathlib
 import random
 import re
-import sys
 import time
 from collections.abc import Iterator
 
 import psycopg
 from psycopg import sql
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parents[2]))
-from workloads import Gitea, Pagila, Workload, install_gitea, rows
-
 from harness.checks import check, passed, repeating, require, until
+from harness.compat.migrate.workloads import Gitea, Pagila, Workload, install_gitea, rows
 from harness.namespaces import isolate
 from harness.nodes import BINARY, Cluster
 from harness.postgres import POSTGRES, installed_version, primary

@@ -5,7 +5,6 @@ import contextlib
 import itertools
 import pathlib
 import shutil
-import sys
 import tempfile
 import time
 import urllib.error
@@ -15,12 +14,10 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
-sys.path.append(str(pathlib.Path(__file__).resolve().parent.parent / "apps"))
-import app_gitea
-from run import install
-from scenario import Scenario
-from schemas import PAGILA
-
+from harness.compat.apps import app_gitea
+from harness.compat.apps.run import install
+from harness.compat.apps.scenario import Scenario
+from harness.compat.apps.schemas import PAGILA
 from harness.postgres import POSTGRES
 from harness.processes import run
 

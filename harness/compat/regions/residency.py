@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Pins marked rows to one region, works on them, and searches all files of the other regions for the marker.
 
     ISOCHRONE_BIN=target/release/isochrone compat/regions/residency.py
@@ -13,12 +12,10 @@ import itertools
 import re
 import secrets
 import struct
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.append(str(ROOT := Path(__file__).resolve().parents[2]))
-
+from harness import ROOT
 from harness.checks import check, require, until
 from harness.processes import directory
 from harness.regions import REGIONS, Regions

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Stops unmodified Debezium again and again while nodes are killed and shards split. No event may be missing.
 
     ISOCHRONE_BIN=target/release/isochrone compat/replication/debezium.py [--stops N] [--control]
@@ -29,13 +28,10 @@ from typing import NamedTuple
 
 import psycopg
 
-HERE = Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / "apps"), str(HERE.parent / "sql")]
-from proxy import Proxy
-from run import describe, install
-from scenario import three_nodes
-from servers import postgres
-
+from compat.sql.servers import postgres
+from harness.compat.apps.proxy import Proxy
+from harness.compat.apps.run import describe, install
+from harness.compat.apps.scenario import three_nodes
 from harness.namespaces import isolate
 from harness.nodes import Cluster
 
@@ -178,7 +174,7 @@ class Debezium:
         self.stored = self.last = Event(0, "", "", 0)
         (work / "properties").write_text(PROPERTIES.format(port=port))
         (work / "log.xml").write_text(LOGGING)
-        source = HERE / "DebeziumConsumer.java"
+        source = Path(__file__).resolve().with_name("DebeziumConsumer.java")
         subprocess.run(["javac", "-proc:none", "-cp", self.classes, "-d", work, source], check=True)
         self.start()
 

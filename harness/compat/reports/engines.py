@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """DuckDB and Spark read a bank's tables beside running transfers, and must find the exact total.
 
     pip install 'psycopg[binary]' duckdb duckdb-extension-postgres-scanner pyspark
@@ -14,14 +13,11 @@ import contextlib
 import functools
 import os
 import random
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import psycopg
-
-sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from harness.checks import check, check_sequence, passed, repeating, until
 from harness.namespaces import isolate

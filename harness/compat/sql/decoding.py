@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs random transactions on Isochrone and on a live PostgreSQL, and compares what their slots give.
 
 The streams of test_decoding and pgoutput must be equal but for positions, ids and the order of rows within
@@ -21,9 +20,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, TypeVar
 
-from decoding_streams import PLUGINS, Line, misplaced, must, normalize, peek, position
-from decoding_transactions import PREAMBLE, WEIGHTS, Generator, Step, Transaction
-from servers import Client, cluster, postgres
+from compat.sql.servers import Client, cluster, postgres
+from harness.compat.sql.decoding_streams import PLUGINS, Line, misplaced, must, normalize, peek, position
+from harness.compat.sql.decoding_transactions import PREAMBLE, WEIGHTS, Generator, Step, Transaction
 
 SEEDS_PER_CLUSTER = 20
 LOGICAL = "-c wal_level=logical"

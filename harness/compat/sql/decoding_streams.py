@@ -5,7 +5,7 @@ import itertools
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from servers import Client
+from compat.sql.servers import Client
 
 # Each plugin has a slot of its name.
 PLUGINS = {

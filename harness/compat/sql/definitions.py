@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Changes the catalog and the settings under stored definitions, on Isochrone and on a live PostgreSQL.
 
     ISOCHRONE_BIN=target/release/isochrone compat/sql/definitions.py [--seeds 100] [--nodes 3]
@@ -20,8 +19,8 @@ import re
 import subprocess
 import sys
 
-import definition_cases as cases
-from servers import POSTGRES, Answer, Client, cluster, difference, postgres
+from compat.sql.servers import POSTGRES, Answer, Client, cluster, difference, postgres
+from harness.compat.sql import definition_cases as cases
 
 DEFINITIONS_AT_FIRST = 15
 STEPS = 40

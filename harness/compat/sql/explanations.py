@@ -8,9 +8,9 @@ import contextlib
 import re
 from collections.abc import Callable, Iterator
 
-from interleave import Answer, Difference, Recorder, Session, Step
-from recording import ENDS, FINAL, Database, Determined, Schedule
-from workload import FAMILIES, is_ddl, other_orders, weaken
+from harness.compat.sql.interleave import Answer, Difference, Recorder, Session, Step
+from harness.compat.sql.recording import ENDS, FINAL, Database, Determined, Schedule
+from harness.compat.sql.workload import FAMILIES, is_ddl, other_orders, weaken
 
 
 def answer_of(session: Session) -> Answer | None:

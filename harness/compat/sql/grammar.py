@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Compares the parser with PostgreSQL 15's, over all statements of its regression files.
 
 Fails if a statement that PostgreSQL parses is a syntax error here, needs the lenient mode, or changes when it
@@ -20,8 +19,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from psycopg import pq
-from regress import TOKEN, fetch, statements
-from servers import postgres
+
+from compat.sql import servers
+
+# regress.py is a script outside the package, and imports its neighbour by the bare name.
+sys.modules["servers"] = servers
+from compat.sql.regress import TOKEN, fetch, statements
 
 SYNTAX_ERROR = "42601"
 FAULTS = ["refused", "lenient only", "misprinted"]
@@ -38,7 +41,7 @@ class Verdict(NamedTuple):
 def theirs(texts: list[str]) -> Iterator[Verdict]:
     """In a failed transaction PostgreSQL parses a whole script, and then refuses its first statement."""
     prefix = "SELECT;"
-    with postgres(options="-c log_min_messages=fatal") as port:
+    with servers.postgres(options="-c log_min_messages=fatal") as port:
         options = "-c client_min_messages=error"
         address = f"host=127.0.0.1 port={port} user=root dbname=postgres options='{options}'"
         connection = pq.PGconn.connect(address.encode())

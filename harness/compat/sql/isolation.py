@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs PostgreSQL's isolation specs on Isochrone and on a live PostgreSQL, and prints where they differ.
 
 Each spec runs on one node and with its sessions dealt over three, at READ COMMITTED and at REPEATABLE READ.
@@ -27,7 +26,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from interleave import (
+from compat.sql.servers import cluster, postgres
+from harness.compat.sql.interleave import (
     Difference,
     Failure,
     Follower,
@@ -37,7 +37,6 @@ from interleave import (
     Step,
     abandon,
 )
-from servers import cluster, postgres
 
 HERE = Path(__file__).parent
 LEVELS = ["read committed", "repeatable read"]

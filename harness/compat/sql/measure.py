@@ -15,7 +15,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from psycopg import pq
-from servers import Answer, Client, cluster, postgres
+
+from compat.sql.servers import Answer, Client, cluster, postgres
 
 EXCESS_FACTOR, EXCESS_ROWS = 10, 100
 OFFENDERS_SHARE_MAX = 0.01  # Fewer statements than this may read an excess of rows.

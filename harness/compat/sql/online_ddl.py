@@ -11,8 +11,8 @@ import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from interleave import Answer, Failure, Session
-from recording import LEVELS, Database
+from harness.compat.sql.interleave import Answer, Failure, Session
+from harness.compat.sql.recording import LEVELS, Database
 
 WRITERS = 4
 ROWS = 150  # Of each writer. A build indexes the first 256 rows of a table in another way than the others.

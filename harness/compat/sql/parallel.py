@@ -15,8 +15,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from servers import Answer, Client
-
+from compat.sql.servers import Answer, Client
 from harness.checks import CommandFailure, repeating, until
 from harness.nodes import Cluster
 

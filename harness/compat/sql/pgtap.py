@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Loads pgTAP and pg_partman into PostgreSQL and Isochrone, and compares pg_partman's suite test by test.
 
     ISOCHRONE_BIN=target/release/isochrone compat/sql/pgtap.py [--nodes 3] PARTMAN [NAME..]
@@ -19,7 +18,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from servers import POSTGRES, cluster, postgres
+from compat.sql.servers import POSTGRES, cluster, postgres
 
 PGTAP = Path("/usr/share/postgresql/15/extension/pgtap--1.2.0.sql")
 FILE_SECONDS_MAX = 600

@@ -9,10 +9,10 @@ import random
 from collections.abc import Iterator
 from typing import Any
 
-from measure import Statement
-from plan_conditions import Relation, where
-from plan_queries import KINDS, Block, Generator, Query
-from plan_schema import EVENTS, OLD_ORDERS, ORDERS, USERS, Data
+from harness.compat.sql.measure import Statement
+from harness.compat.sql.plan_conditions import Relation, where
+from harness.compat.sql.plan_queries import KINDS, Block, Generator, Query
+from harness.compat.sql.plan_schema import EVENTS, OLD_ORDERS, ORDERS, USERS, Data
 
 ROLES = 8
 POLICY_SHARE, FUNCTION_SHARE = 0.2, 0.15  # Of the queries.

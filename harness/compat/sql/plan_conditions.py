@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any, TypeVar
 
-from plan_schema import LINKS, ORDERS, TENANTS, Data, Index, Link, Row, Table
+from harness.compat.sql.plan_schema import LINKS, ORDERS, TENANTS, Data, Index, Link, Row, Table
 
 T = TypeVar("T")
 Order = list[tuple[str, str]]  # Columns with their directions.

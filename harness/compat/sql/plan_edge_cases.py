@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any
 
-from plan_conditions import INTEGERS, TEXTS, Order, Relation, where
-from plan_queries import KINDS, Block, Generator
-from plan_schema import Index, Row, Table
+from harness.compat.sql.plan_conditions import INTEGERS, TEXTS, Order, Relation, where
+from harness.compat.sql.plan_queries import KINDS, Block, Generator
+from harness.compat.sql.plan_schema import Index, Row, Table
 
 SIGNS = "=", "<>", "<", "<=", ">", ">="
 DIRECTIONS = "ASC", "DESC", "ASC NULLS FIRST", "DESC NULLS LAST"

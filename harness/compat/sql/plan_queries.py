@@ -7,10 +7,11 @@ keys are compared.
 import dataclasses
 import re
 
-from measure import Statement
-from plan_conditions import Conditions, Relation, where
-from plan_schema import EVENTS, ITEMS, ORDERS, PRODUCTS, PROFILES, TENANTS, USERS, Table
 from psycopg.postgres import types
+
+from harness.compat.sql.measure import Statement
+from harness.compat.sql.plan_conditions import Conditions, Relation, where
+from harness.compat.sql.plan_schema import EVENTS, ITEMS, ORDERS, PRODUCTS, PROFILES, TENANTS, USERS, Table
 
 # Each kind is a method of Generator. The numbers are weights.
 KINDS = {

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs random queries of the kind that ORMs write, and compares results and rows read with PostgreSQL 15.
 
     ISOCHRONE_BIN=target/release/isochrone compat/sql/plans.py [--examples 10]
@@ -22,10 +21,9 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-import parallel
-import plan_applications
-import settings
-from measure import (
+from compat.sql.servers import Answer, difference
+from harness.compat.sql import parallel, plan_applications, settings
+from harness.compat.sql.measure import (
     EXCESS_ROWS,
     OFFENDERS_SHARE_MAX,
     TIMED_OUT,
@@ -36,12 +34,10 @@ from measure import (
     excessive,
     sent_messages,
 )
-from plan_applications import BULK_ROWS, ApplicationGenerator
-from plan_edge_cases import EdgeCaseGenerator
-from plan_queries import Query
-from plan_schema import TABLES, Data, definitions
-from servers import Answer, difference
-
+from harness.compat.sql.plan_applications import BULK_ROWS, ApplicationGenerator
+from harness.compat.sql.plan_edge_cases import EdgeCaseGenerator
+from harness.compat.sql.plan_queries import Query
+from harness.compat.sql.plan_schema import TABLES, Data, definitions
 from harness.nodes import Cluster
 
 SKIPPED_SHARE_MAX = 0.02  # A run that cannot judge this many queries fails.

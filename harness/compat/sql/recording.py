@@ -22,8 +22,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from interleave import Recorder, Rest, Session, Step, abandon
-from workload import (
+from harness.compat.sql.interleave import Recorder, Rest, Session, Step, abandon
+from harness.compat.sql.workload import (
     FAMILIES,
     is_ddl,
     is_of_cursor,

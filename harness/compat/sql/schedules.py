@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs random schedules of concurrent sessions on three Isochrone nodes and on a live PostgreSQL.
 
 A seed gives one schedule: two to four sessions at READ COMMITTED or REPEATABLE READ, whose statements come
@@ -25,10 +24,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from explanations import EXPLANATIONS, RACES, ending, explain, last_statement
-from interleave import Difference, Failure, Follower, Recorder, Rest, Session, Step
-from online_ddl import TABLES, run_round
-from recording import (
+from compat.sql.servers import cluster, postgres
+from harness.compat.sql.explanations import EXPLANATIONS, RACES, ending, explain, last_statement
+from harness.compat.sql.interleave import Difference, Failure, Follower, Recorder, Rest, Session, Step
+from harness.compat.sql.online_ddl import TABLES, run_round
+from harness.compat.sql.recording import (
     ENDS,
     FINAL,
     LEVELS,
@@ -39,8 +39,7 @@ from recording import (
     Determined,
     Schedule,
 )
-from servers import cluster, postgres
-from workload import FAMILIES, KEYS, Statements
+from harness.compat.sql.workload import FAMILIES, KEYS, Statements
 
 SCHEDULES_PER_DATABASE = 1000  # Old row versions and dropped columns pile up.
 SHRINK_SECONDS_MAX = 60

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Runs the client programs of PostgreSQL 18 against Isochrone and PostgreSQL, and compares what they print.
 
     ISOCHRONE_BIN=.. POSTGRES_VERSION=18 POSTGRES_BINDIR=DIR compat/sql/tools.py [--pagila DIR] [PART..]
@@ -25,9 +24,8 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 import psycopg
-from servers import POSTGRES, isochrone, postgres
 
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+from compat.sql.servers import POSTGRES, isochrone, postgres
 from harness.checks import Failure, check, passed, require, until
 from harness.postgres import installed_version
 from harness.processes import Process, directory, run

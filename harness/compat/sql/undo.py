@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Makes mistakes, changes the schema, and then undoes the mistakes or restores the tables.
 
     ISOCHRONE_BIN=target/release/isochrone compat/sql/undo.py [--seeds 2000] [--nodes 3]
@@ -21,8 +20,8 @@ import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from servers import Answer, Client, cluster, postgres
-from undo_cases import DATABASE, RESTORE, SETTINGS, UNDO, Action, Schema
+from compat.sql.servers import Answer, Client, cluster, postgres
+from harness.compat.sql.undo_cases import DATABASE, RESTORE, SETTINGS, UNDO, Action, Schema
 
 BATCH_CASES = 20
 CLUSTER_CASES = 500

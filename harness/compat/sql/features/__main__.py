@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Runs random statements of single features on Isochrone and on a live PostgreSQL, and compares the answers.
 
     ISOCHRONE_BIN=target/release/isochrone compat/sql/features.py [--seeds 100] [--nodes 3] [FEATURE..]
 
-A feature is a file in `features/`. Its function `statements(rng)` yields a few hundred statements for an empty
+A feature is a file in this folder. Its function `statements(rng)` yields a few hundred statements for an empty
 database. SQLSTATEs, tags, column names and rows must agree; where several constraints are violated, either may
 be named. Rows are compared in order if the statement ends with `-- ordered`. A statement with SPLIT AT goes to
 Isochrone alone. A file that sets EXTENSION is skipped, visibly, if that PostgreSQL lacks the extension.
@@ -19,9 +18,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from servers import Client, cluster, difference, postgres
+from compat.sql.servers import Client, cluster, difference, postgres
 
-FEATURES = {path.stem: path for path in sorted(Path(__file__).with_suffix("").glob("*.py"))}
+FEATURES = {path.stem: path for path in sorted(Path(__file__).parent.glob("[!_]*.py"))}
 CONSTRAINT_VIOLATION = "23"
 
 

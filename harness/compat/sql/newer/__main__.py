@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Runs random statements of what PostgreSQL 16 to 18 added, on Isochrone and on a live PostgreSQL 18.
 
     ISOCHRONE_BIN=target/release/isochrone POSTGRES_BINDIR=DIR compat/sql/newer.py [--seeds 100] [TOPIC..]
 
-A topic is a file in `newer/`. Its function `statements(rng)` yields a few hundred statements for an empty
+A topic is a file in this folder. Its function `statements(rng)` yields a few hundred statements for an empty
 database, and ROLES lists the roles that they create. SQLSTATEs, tags, rows, and the names and types of
 columns must agree; where several constraints are violated, either may be named. A pair is COPY with its
 input.
@@ -26,13 +25,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from servers import Answer, Client, cluster, difference, postgres
-
-sys.path.append(str(Path(__file__).resolve().parents[2]))
+from compat.sql.servers import Answer, Client, cluster, difference, postgres
 from harness.checks import require
 from harness.postgres import VERSION, installed_version
 
-TOPICS = {path.stem: path for path in sorted(Path(__file__).with_suffix("").glob("*.py"))}
+TOPICS = {path.stem: path for path in sorted(Path(__file__).parent.glob("[!_]*.py"))}
 CONSTRAINT_VIOLATION = "23"
 SUCCESS_SHARE_MIN = 0.5
 # With other plans, the second PostgreSQL of --self-check shows which answers depend on the plan.

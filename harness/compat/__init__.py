@@ -1,0 +1,1 @@
+"""Checks against other programs. See compat/README.md."""

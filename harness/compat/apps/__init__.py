@@ -1,0 +1,1 @@
+"""Applications, their schemas and their plans."""

@@ -1,0 +1,1 @@
+"""etcd's API, beside a real etcd and under its clients."""

@@ -1,0 +1,1 @@
+"""Topics under Kafka's clients, faults and long loads."""

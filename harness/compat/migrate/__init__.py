@@ -1,0 +1,1 @@
+"""Moves from PostgreSQL under writers and kills."""

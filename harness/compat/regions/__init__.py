@@ -1,0 +1,1 @@
+"""Rows that are pinned to a region."""

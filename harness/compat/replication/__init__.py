@@ -1,0 +1,1 @@
+"""Logical replication while nodes are killed."""

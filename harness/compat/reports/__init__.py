@@ -1,0 +1,1 @@
+"""Reports of DuckDB and Spark."""

@@ -1,0 +1,1 @@
+"""SQL, compared with a live PostgreSQL."""

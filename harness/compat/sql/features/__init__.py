@@ -1,0 +1,1 @@
+"""Random statements of single features."""

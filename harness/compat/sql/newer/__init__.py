@@ -1,0 +1,1 @@
+"""Random statements of what PostgreSQL 16 to 18 added."""
