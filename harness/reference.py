@@ -1,7 +1,7 @@
 """Writes the references of commands, settings, metrics and system tables.
 
-    docs/reference/generate.py BINARY           rewrites the pages
-    docs/reference/generate.py BINARY --check   prints a diff and fails if a page is stale
+    python3 -m harness.reference BINARY           rewrites the pages
+    python3 -m harness.reference BINARY --check   prints a diff and fails if a page is stale
 
 Names, types and defaults come from the binary's help, a temporary node and the Rust sources. Descriptions
 that the code does not carry come from descriptions.ini. Needs psql.
@@ -23,7 +23,7 @@ from harness import ROOT
 from harness.nodes import Cluster
 
 PAGES = ROOT / "docs/reference"
-NOTICE = "<!-- Do not edit. Run `docs/reference/generate.py BINARY` to update this page. -->"
+NOTICE = "<!-- Do not edit. Run `python3 -m harness.reference BINARY` to update this page. -->"
 # The caller's terminal width, time zone and PG* variables must not reach the pages.
 ENVIRONMENT = {"PATH": os.environ["PATH"], "ISOCHRONE_LOG": "error", "COLUMNS": "100"}
 # The contexts of pg_settings in which a client can change a setting, each with its restriction.

@@ -1,6 +1,6 @@
 """Draws the manual's chart of the headline benchmark from the table in its page, so that the two agree.
 
-    bench/chart.py >docs/images/headline.svg
+    python3 -m harness.bench.chart >docs/images/headline.svg
 """
 
 import itertools

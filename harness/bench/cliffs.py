@@ -1,6 +1,7 @@
 """Looks for ordinary work that costs much more than on PostgreSQL 15, or whose cost grows faster.
 
-    ISOCHRONE_BIN=target/release/isochrone bench/cliffs.py [--nodes 3] [--only PATTERN] [--isolation LEVEL]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.bench.cliffs [--nodes 3] [--only PATTERN] [--isolation LEVEL]
 
 Each file in cliffs/ has a schema and its probes, in which `:n` stands for a size. A probe runs at that size and
 at ten times it, in a transaction that is rolled back. Its cost is the least processor time that the servers took in

@@ -1,6 +1,6 @@
 """Reads of a table that is ten times a server's memory, on three nodes and on PostgreSQL.
 
-    cargo build --release && sudo bench/cold.py
+    cargo build --release && sudo python3 -m harness.bench.cold
 
 Each server runs in a cgroup of its own below --cgroup, which caps its memory and its page cache together.
 Isochrone gets its default share of the cap as --memory, a half, and PostgreSQL a quarter as shared_buffers.

@@ -1,6 +1,6 @@
 """Compares etcd's API on three nodes with three members of etcd: puts, linearizable reads and watches.
 
-    sudo bench/etcd_api.py [--binary target/release/isochrone] [--seconds 5] [--rounds 3]
+    sudo python3 -m harness.bench.etcd_api [--binary target/release/isochrone] [--seconds 5] [--rounds 3]
 
 The systems alternate, each time with new directories, and the medians are printed. Values have 256 bytes. The
 clients are spread over the three nodes. The delay of a watch lasts from sending a put until the last of 1,000

@@ -1,7 +1,7 @@
 """One node whose data grows to many times its memory, and then loses half of it.
 
-    cargo build --release && sudo bench/growth.py
-    sudo bench/growth.py expiry --before OTHER-BINARY
+    cargo build --release && sudo python3 -m harness.bench.growth
+    sudo python3 -m harness.bench.growth expiry --before OTHER-BINARY
 
 The part load copies rows in key order, and kills and restarts the node after each slice. A cgroup caps its memory
 and its page cache together. The part expiry deletes every second row of a table, and overwrites every second key of a

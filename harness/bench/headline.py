@@ -1,8 +1,9 @@
 """The headline benchmark: three nodes with many shards, against PostgreSQL with two synchronous standbys.
 
-    cargo build --release && bench/headline.py
-    bench/headline.py --before OTHER-BINARY --runs 1 pgbench
-    bench/headline.py --runs 1 --seconds 3 --warehouses 2 --items 1000 --customers 30 tpcc     a quick look
+    cargo build --release && python3 -m harness.bench.headline
+    python3 -m harness.bench.headline --before OTHER-BINARY --runs 1 pgbench
+    # A quick look:
+    python3 -m harness.bench.headline --runs 1 --seconds 3 --warehouses 2 --items 1000 --customers 30 tpcc
 
 The parts are pgbench, sysbench and tpcc on one cluster, and single: pgbench on one node with eight clients.
 Leaders stay where the cluster puts them, each node has ten clients, and statements are prepared. Both systems

@@ -1,6 +1,7 @@
 """Measures topics against their aims: the rate of producing, the delay to a consumer, and the cost of publishing.
 
-    ISOCHRONE_BIN=target/release/isochrone bench/kafka.py [--only produce|latency|publish] [--seconds 20]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.bench.kafka [--only produce|latency|publish] [--seconds 20]
 
 produce: requests of 1,000 random records of 1 KiB go to one node, against appends of that size with fdatasync.
     They hold one batch, and then one for each of 50 partitions. They are prepared and not idempotent, because a

@@ -1,7 +1,7 @@
 """TPC-C on three regions 100 ms apart, with warehouses by region and a global table of items.
 
-    bench/regions.py                    both parts, with three nodes in each region
-    bench/regions.py --nodes 3 local
+    python3 -m harness.bench.regions                    both parts, with three nodes in each region
+    python3 -m harness.bench.regions --nodes 3 local
 
 local     Rows are pinned. A new order that the warehouse supplies itself must take no longer than it does
           with no distance between the regions. It runs beside the usual mix, whose transactions cross.

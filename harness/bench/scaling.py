@@ -1,7 +1,7 @@
 """What spreading data costs, and what more nodes gain.
 
-    cargo build --release && sudo bench/scaling.py
-    bench/scaling.py capped --runs 1 --seconds 5 --warm-up 10 --sizes 1 3     a quick look
+    cargo build --release && sudo python3 -m harness.bench.scaling
+    python3 -m harness.bench.scaling capped --runs 1 --seconds 5 --warm-up 10 --sizes 1 3     a quick look
 
 The parts one-shard, by-size and split-at run workloads of `headline.py` on three nodes, against PostgreSQL
 with two synchronous standbys. They differ in what splits the tables: nothing, a `range_max_bytes` of 8 MiB,

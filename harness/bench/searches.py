@@ -1,6 +1,7 @@
 """Searches a table by text, trigram and range on Isochrone and on PostgreSQL 15, in turns.
 
-    ISOCHRONE_BIN=target/release/isochrone bench/searches.py [--rows 1000000] [--nodes 3] [--plans]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.bench.searches [--rows 1000000] [--nodes 3] [--plans]
 
 Each search is a prepared statement. Those of the table `item` match ten rows. Those of `note`, which has a
 fifth as many rows, count, rank or page through many matches. A time is the median that one client sees.

@@ -1,6 +1,6 @@
 """Times the everyday statements of shapes.sql on Isochrone and on PostgreSQL 15, in turns.
 
-    ISOCHRONE_BIN=target/release/isochrone bench/shapes.py [--only PATTERN] [--plans]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.bench.shapes [--only PATTERN] [--plans]
 
 A time is the median that one client sees, after a run that warms up. Writes are rolled back, and their time
 includes neither BEGIN nor ROLLBACK. The program fails if a result differs or a statement times out.

@@ -1,6 +1,6 @@
 """Loads on three nodes whose disks write only a few megabytes a second, beside small commits and splits.
 
-    cargo build --release && sudo bench/slow_disk.py
+    cargo build --release && sudo python3 -m harness.bench.slow_disk
 
 Each node has a file system of its own on a loop device, whose writes a cgroup throttles. One client updates a row of
 another table by its key, and one splits that table. Any error ends the run. Rows do not compress. Needs e2fsprogs.

@@ -1,7 +1,7 @@
 """What more nodes gain for a report: a star join with aggregation on three and on nine capped nodes.
 
-    cargo build --release && sudo bench/star.py
-    sudo bench/star.py --rows 36000 --runs 1     a quick look
+    cargo build --release && sudo python3 -m harness.bench.star
+    sudo python3 -m harness.bench.star --rows 36000 --runs 1     a quick look
 
 Both clusters get the same rows. The fact table has equal shards, of which each node leads equally many, and two
 small dimension tables are joined to it. After the load, each node is capped at the same share of a core. The

@@ -1,6 +1,7 @@
 """How fast subscriptions apply pgbench's transactions, beside how fast the same cluster runs them.
 
-    cargo build --release && bench/subscription.py [--nodes 3] [--scale 10] [--clients 30] [--seconds 10]
+    cargo build --release
+    python3 -m harness.bench.subscription [--nodes 3] [--scale 10] [--clients 30] [--seconds 10]
 
 First pgbench runs on the cluster, with its clients dealt to all nodes. Then it runs as many transactions on
 PostgreSQL while the cluster's subscriptions are disabled, and the cluster applies that backlog. This is done with

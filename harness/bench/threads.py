@@ -1,6 +1,6 @@
 """How evenly the threads of a node share their work, under sharded writes on three nodes.
 
-    cargo build --release && bench/threads.py
+    cargo build --release && python3 -m harness.bench.threads
 
 The nodes start the threads of a machine with --cores cores, whatever this one has. Their memory is small, so
 that a short run flushes and compacts often. Processor time is read from /proc; each row shows the node that

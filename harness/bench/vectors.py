@@ -1,6 +1,7 @@
 """Measures the recall and rate of nearest-neighbour searches on Isochrone and on pgvector, in turns.
 
-    ISOCHRONE_BIN=target/release/isochrone POSTGRES_BINDIR=DIR bench/vectors.py [--rows 100000] [--grow]
+    ISOCHRONE_BIN=target/release/isochrone POSTGRES_BINDIR=DIR \\
+        python3 -m harness.bench.vectors [--rows 100000] [--grow]
 
 One client asks for the ten nearest rows by a prepared statement. Recall is the part of the true ten that it
 gets. A rate is that of the median round, after one that warms up. Indexes have their default parameters.

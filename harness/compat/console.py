@@ -1,6 +1,7 @@
 """Uses the console in a real browser, while three nodes work, one dies, and all are restarted.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/console.py [--pictures DIRECTORY] [--seconds 20]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.console [--pictures DIRECTORY] [--seconds 20]
 
 `--pictures` saves a screenshot of each step, and `--seconds` is the length of each phase of the load. The
 manual's picture is `dead-node.png` of a run with `--seconds 240`. Needs iproute2, psql, pgbench, Chromium and

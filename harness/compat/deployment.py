@@ -1,6 +1,6 @@
 """Checks the Kubernetes manifests, the compose file and the Prometheus files without a container engine.
 
-    cargo build --release && sudo compat/deployment.py
+    cargo build --release && sudo python3 -m harness.compat.deployment
 
 A real kube-apiserver must accept the manifests, and docker-compose must read its file. The commands and the
 environment that they give back then run as processes, each in a network namespace of its own, as the image's

@@ -1,6 +1,6 @@
 """Causes incidents on a cluster, and solves each with the commands that docs/guides/runbook.md gives for it.
 
-    cargo build --release && sudo compat/drills.py
+    cargo build --release && sudo python3 -m harness.compat.drills
 
 A real Prometheus evaluates the shipped alert rules, with seconds for their minutes and hours. Needs iproute2,
 psql, curl, prometheus and prometheus-postgres-exporter. Nothing leaves the network namespace.

@@ -1,6 +1,6 @@
 """Runs the examples of the README and the tutorials as the pages have them, and compares their output.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/examples.py
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.examples
 
 An indented block has commands, and a block of `sql` has statements for the client that was opened last. A block
 of `psql` is a session with its exact output, and one of `text` is part of what the last command has printed.

@@ -2,7 +2,7 @@
 //!
 //! A line has a verdict, a position and a message, with tabs between them. The verdict is `ok`, `lenient` if
 //! only the lenient mode accepts the script, `unbuilt` if it answers 0A000 as a whole, `misprinted` if a tree
-//! does not survive printing, or a SQLSTATE. `compat/sql/grammar.py` compares them with PostgreSQL's.
+//! does not survive printing, or a SQLSTATE. `harness/compat/sql/grammar.py` compares them with PostgreSQL's.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, Write};

@@ -1,6 +1,6 @@
 """Compares the rows that the applications' statements read on grown tables with those of PostgreSQL 15.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/apps/rows_read.py [--examples N] [NAME..]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.apps.rows_read [--examples N] [NAME..]
 
 Each application runs once against PostgreSQL, and needs what run.py needs. Its statements and its database
 are kept in CACHE/captures. Each distinct SELECT, UPDATE and DELETE then runs on both servers, and is rolled

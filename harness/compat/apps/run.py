@@ -1,6 +1,7 @@
 """Runs unmodified applications with several workers, against PostgreSQL 15 and against three nodes.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/apps/run.py [--only SERVER] [--cache DIR] [NAME..]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.apps.run [--only SERVER] [--cache DIR] [NAME..]
 
 Needs root, psycopg 3, uv and micromamba. Applications are installed in DIR (~/.cache/isochrone-apps), and run
 in a network namespace that has only loopback. Logs stay in DIR/logs/NAME/SERVER, where errors.log has every

@@ -1,6 +1,7 @@
 """Loads the schemas of applications into three nodes, and then loads their dumps again.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/apps/schemas.py [--pagila DIR] [--temporal DIR] [FILE..]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.apps.schemas [--pagila DIR] [--temporal DIR] [FILE..]
 
 A DIR is a clone of that project. Each FILE is another schema. Any error fails the run, and so does a table or a
 view whose number of rows differs from PostgreSQL's.

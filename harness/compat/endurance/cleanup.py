@@ -1,6 +1,6 @@
 """Kills a gateway in the middle of loads. Their rows must go, while a load and a restore elsewhere go on.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/endurance/cleanup.py
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.endurance.cleanup
 
 Needs iproute2, confluent-kafka and psycopg.
 """

@@ -1,6 +1,7 @@
 """Checks that the real storage engine loses nothing when processes are killed and disks lose their power.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/endurance/crashes.py [--kills 1000] [--power-cuts 200] [--seed S]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.endurance.crashes [--kills 1000] [--power-cuts 200] [--seed S]
 
 Four nodes serve SQL, topics and keys. They have little memory, so that they often flush and compact, and
 replicas keep moving, so that they ingest snapshots. A fault strikes one node, two or all, and counts once for

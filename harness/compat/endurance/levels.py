@@ -1,6 +1,6 @@
 """The previous release and this one take turns at stores with several levels, value files and range tombstones.
 
-    ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone compat/endurance/levels.py
+    ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.endurance.levels
 
 ISOCHRONE_BEFORE names the binary of a release with format 3. Each turn checks all rows and records, and then writes
 until its nodes have compacted. The upgrade is never finished. Needs iproute2, confluent-kafka and psycopg.

@@ -1,6 +1,7 @@
 """Runs the simulator for hundreds of virtual hours, in ranges of seeds that survive an interruption.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/endurance/simulate.py DIRECTORY [--hours 500] [--first-range N]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.endurance.simulate DIRECTORY [--hours 500] [--first-range N]
 
 Range N has the seeds from 50 N on, with all workloads and faults. In two ranges of three, every seed also splits,
 merges, regroups and moves shards. The output of each finished range is a file in the directory, and a new run goes on with

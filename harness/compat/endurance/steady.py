@@ -1,6 +1,6 @@
 """Checks that latency, memory and disk use stay level under a long mixed load on three nodes.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/endurance/steady.py [--minutes 60]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.endurance.steady [--minutes 60]
 
 The load has transfers, a queue, topics, keys, the consumer of a slot, and a backup every minute. Old versions
 are kept for a twelfth of the run. Level means that the last three tenths are at most a quarter, and a constant,

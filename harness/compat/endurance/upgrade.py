@@ -1,6 +1,6 @@
 """Upgrades three nodes under load, rolls them back, upgrades them again and finishes.
 
-    ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone compat/endurance/upgrade.py
+    ISOCHRONE_BEFORE=PATH ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.endurance.upgrade
 
 ISOCHRONE_BEFORE names the binary of the previous release. Each node is drained and stopped as the manual says.
 The load has transfers, a slot, a producer, a consumer group and keys. After the upgrade, the shards that size has

@@ -1,6 +1,6 @@
 """Runs real clients of etcd against three nodes, while the leader and a follower are killed and restarted.
 
-    cargo build --release && sudo compat/etcd/clients.py [etcdctl] [patroni] [kubernetes]
+    cargo build --release && sudo python3 -m harness.compat.etcd.clients [etcdctl] [patroni] [kubernetes]
 
 With --real-etcd, three members of etcd take the nodes' place, which checks the drills themselves.
 Needs root, iproute2 and etcdctl. The Patroni drill needs PostgreSQL 15 and python3-venv, and the Kubernetes

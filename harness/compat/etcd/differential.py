@@ -1,6 +1,7 @@
 """Sends the same random requests to etcd and to Isochrone, and compares answers, errors and watch events.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/etcd/differential.py [--requests 100000] [--nodes 3]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        /usr/bin/python3 -m harness.compat.etcd.differential [--requests 100000] [--nodes 3]
 
 Needs Debian's etcd-server, python3-etcd3, python3-grpcio, python3-protobuf, iproute2 and util-linux.
 The servers run in a network namespace that has only loopback.

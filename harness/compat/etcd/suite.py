@@ -1,6 +1,7 @@
 """Runs the tests of the npm package etcd3 against one node.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/etcd/suite.py --work /tmp/etcd3 [--grep watch]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.etcd.suite --work /tmp/etcd3 [--grep watch]
 
 The client and its tests come from npm, in the last release that includes the tests. They run unmodified, with
 a new certificate. Those in suite-failures.txt may fail, and all others must pass. With --real-etcd, etcd takes

@@ -1,7 +1,7 @@
 """Checks that one faulty link, disk or node does not harm the clients of healthy nodes.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/failures/drill.py
-    compat/failures/drill.py --nodes 3 --faults cut kill --victims 2 --seconds 20
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.failures.drill
+    python3 -m harness.compat.failures.drill --nodes 3 --faults cut kill --victims 2 --seconds 20
 
 Each fault strikes each node in turn, under the load of `load.py`. The victim first becomes the leader of a
 shard of each table, of the topic and of etcd's keys, wherever it has a replica. A faulty link is the one

@@ -1,6 +1,6 @@
 """Checks that a healthy cluster does not take a busy node for a slow one.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/failures/full_load.py [--seconds 600]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.failures.full_load [--seconds 600]
 
 pgbench loads its tables, and then runs without a pause at each of three nodes. Every node must be ready all
 the time, and none may give a leadership away for being slow. Needs root, iproute2, pgbench and psycopg.

@@ -1,6 +1,6 @@
 """Changes a primary key from int to bigint with ALTER TABLE .. CONCURRENTLY, beside eight writers.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/failures/rewrite.py --rows 1000000
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.failures.rewrite --rows 1000000
 
 The rounds kill no node, another node, and the node that runs the statement, whose job must be taken over. A
 last round changes a key that a foreign key refers to. No writer at a healthy node may see an error, no

@@ -1,6 +1,7 @@
 """Checks that a node that returns copies about what it has missed of a large partition.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/catch_up.py [--mb 3000] [--missed-mb 600]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.kafka.catch_up [--mb 3000] [--missed-mb 600]
 
 Three nodes take random records of 1 KiB into one partition. One of them is down for the last part, which is more
 than the log keeps. It may then copy a third more than it has missed, or 64 MB more if that is larger. The data

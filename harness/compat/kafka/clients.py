@@ -1,6 +1,6 @@
 """Runs kcat, confluent-kafka, kafkajs and Java's client against Kafka's port.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/clients.py [--only NAME] [--nodes 1|3]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.kafka.clients [--only NAME] [--nodes 1|3]
 
 NAME is a check, such as java.groups, or a part of one, such as java or groups. Each check is a process with a
 timeout, and has topics and groups of its own. kcat cannot administer or put offsets in a transaction, and

@@ -1,7 +1,8 @@
 """Checks that the clients of one version of confluent-kafka go on when a leader moves or is killed.
 
     pip install --target /tmp/confluent-2.4.0 confluent-kafka==2.4.0
-    PYTHONPATH=/tmp/confluent-2.4.0 ISOCHRONE_BIN=target/release/isochrone compat/kafka/failover.py 2.4.0
+    PYTHONPATH=/tmp/confluent-2.4.0 ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.kafka.failover 2.4.0
 
 librdkafka 2.4.0 to 2.6.1 follows a new leader only if the leader epoch has risen. An idempotent producer, a
 transactional one, a member of a group and a consumer without one live through all faults. A killed node stays

@@ -1,6 +1,7 @@
 """Checks that no record is lost, stored twice or out of order while nodes are killed and shards move.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/faults.py [--records 1000000] [--seed S]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.kafka.faults [--records 1000000] [--seed S]
         [--group-protocol classic|consumer]
 
 Three nodes, which a fourth joins, suffer kill -9, leader transfers, splits and moves of replicas. Meanwhile

@@ -1,6 +1,6 @@
 """Checks that disk and memory stay level, and SQL answers, while data passes through a topic with retention.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/retention.py [--gib 10]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.kafka.retention [--gib 10]
 
 One node takes random records of 1 KiB into four partitions, which together keep a tenth of the data. A
 consumer follows, and the producer waits for it when it is far behind. Level means that the peak of the last

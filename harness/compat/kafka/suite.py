@@ -1,6 +1,7 @@
 """Runs the integration tests of kafka-python against one node.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/suite.py --work /tmp/kafka-python ['acls or log_dirs']
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.kafka.suite --work /tmp/kafka-python ['acls or log_dirs']
 
 The tests come from the source distribution on PyPI, and run unmodified. Those in suite-failures.txt must
 fail, and all others must pass. The tests of SASL and TLS are left out, because they start brokers of

@@ -1,7 +1,7 @@
 """Runs the commands of docs/guides/kafka-tools.md, as the page has them, and checks what they do.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/tools.py move
-    ISOCHRONE_BIN=target/release/isochrone compat/kafka/tools.py registry VENV
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.kafka.tools move
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.kafka.tools registry VENV
 
 `move` copies topics from a second node, which stands in for another broker. `registry` runs the Karapace that
 is installed in the virtual environment VENV. Needs iproute2, psycopg and confluent-kafka, and for `registry`

@@ -1,6 +1,7 @@
 """Moves pagila and Gitea's database from PostgreSQL to three nodes with `isochrone migrate`, under writers.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/migrate/move.py [--pagila DIR] [--gitea] [--seed N]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.migrate.move [--pagila DIR] [--gitea] [--seed N]
 
 Needs root and psycopg 3, and micromamba for Gitea. DIR is a clone of pagila. POSTGRES_BINDIR selects the
 source's version, and POSTGRES_VERSION the cluster's. Everything runs in a network namespace with only loopback.

@@ -1,6 +1,6 @@
 """Pins marked rows to one region, works on them, and searches all files of the other regions for the marker.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/regions/residency.py
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.regions.residency
 
 The statements are those of the simulator. Then the rows are loaded in bulk, backed up and restored, and a
 node of their region is lost. The search undoes all compression, in tables and in the log. Needs psql.

@@ -1,6 +1,7 @@
 """Stops unmodified Debezium again and again while nodes are killed and shards split. No event may be missing.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/replication/debezium.py [--stops N] [--control]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.replication.debezium [--stops N] [--control]
 
 Writers run from before the snapshot until the last stop. Every transaction inserts and deletes an outbox row.
 A stop counts as inside a large transaction if the stored offset is that of one of its rows, and others have

@@ -1,7 +1,8 @@
 """DuckDB and Spark read a bank's tables beside running transfers, and must find the exact total.
 
     pip install 'psycopg[binary]' duckdb duckdb-extension-postgres-scanner pyspark
-    ISOCHRONE_BIN=target/release/isochrone compat/reports/engines.py [--only duckdb|spark] [--no-export]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.reports.engines [--only duckdb|spark] [--no-export]
 
 The bank lies in several shards on three nodes. Both engines read it in parallel, directly and from an
 EXPORT. DuckDB also updates and deletes rows of tables with each kind of key. Spark needs Java 17 and

@@ -1,6 +1,6 @@
 """Changes the catalog and the settings under stored definitions, on Isochrone and on a live PostgreSQL.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/sql/definitions.py [--seeds 100] [--nodes 3]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.sql.definitions [--seeds 100] [--nodes 3]
 
 Each seed has a database and two sessions. It creates definitions of every kind, and renames, moves, shadows
 and drops what they use. SQLSTATEs and what the definitions compute must agree. Finally, Isochrone's dump is

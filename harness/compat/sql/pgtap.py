@@ -1,6 +1,6 @@
 """Loads pgTAP and pg_partman into PostgreSQL and Isochrone, and compares pg_partman's suite test by test.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/sql/pgtap.py [--nodes 3] PARTMAN [NAME..]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.sql.pgtap [--nodes 3] PARTMAN [NAME..]
 
 PARTMAN is the source of pg_partman 5: `compat/debian_source.sh trixie pg-partman`. A NAME is a file of its
 folder `test`, such as test-id-10; the default is all of them. pgTAP is Debian's postgresql-15-pgtap.

@@ -1,8 +1,9 @@
 """Runs random queries of the kind that ORMs write, and compares results and rows read with PostgreSQL 15.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/sql/plans.py [--examples 10]
-    compat/sql/plans.py --rows 500 --edge-cases --random-settings --variants 3     looks for wrong answers
-    compat/sql/plans.py --rows 2000 --parallel                                     and in parallel plans
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.sql.plans [--examples 10]
+    # These look for wrong answers, the second in parallel plans:
+    python3 -m harness.compat.sql.plans --rows 500 --edge-cases --random-settings --variants 3
+    python3 -m harness.compat.sql.plans --rows 2000 --parallel
 
 The run fails if a result differs, or if 1 % of the queries or more are offenders. An offender reads more than
 ten times PostgreSQL's rows plus 100, or times out where PostgreSQL does not. With several nodes, the

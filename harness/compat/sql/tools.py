@@ -1,6 +1,7 @@
 """Runs the client programs of PostgreSQL 18 against Isochrone and PostgreSQL, and compares what they print.
 
-    ISOCHRONE_BIN=.. POSTGRES_VERSION=18 POSTGRES_BINDIR=DIR compat/sql/tools.py [--pagila DIR] [PART..]
+    ISOCHRONE_BIN=.. POSTGRES_VERSION=18 POSTGRES_BINDIR=DIR \\
+        python3 -m harness.compat.sql.tools [--pagila DIR] [PART..]
 
 `dumps` takes the shop of tools.sql to Isochrone and back by pg_dump and `pg_restore -1`, and `dumpall` by
 pg_dumpall. What comes back must equal a copy that never left PostgreSQL. `describe` runs psql's commands on the

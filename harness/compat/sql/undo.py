@@ -1,6 +1,6 @@
 """Makes mistakes, changes the schema, and then undoes the mistakes or restores the tables.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/sql/undo.py [--seeds 2000] [--nodes 3]
+    ISOCHRONE_BIN=target/release/isochrone python3 -m harness.compat.sql.undo [--seeds 2000] [--nodes 3]
 
 Each seed is a case with a schema of its own. PostgreSQL has a model of it, which gets everything but the
 mistakes. A cure must give the model's rows, or be refused and change nothing. It must be refused if the model

@@ -5,8 +5,8 @@
 //!     update of the primary key            d, tombstone, c       the headers name the other key
 //!     truncate                             t                     for every partition
 //!
-//! Events depend on no clock and no session. `compat/kafka/debezium.py` compares them with Debezium's.
-//! They differ where Debezium loses data:
+//! Events depend on no clock and no session. `harness/compat/kafka/debezium.py` compares them with
+//! Debezium's. They differ where Debezium loses data:
 //!
 //! * A NULL stays one, though its column has a default. The schema names no default for such a column.
 //! * Generated columns and types that Debezium does not know are not left out.

@@ -89,7 +89,7 @@ fn seed_5154_a_start_outlasts_a_lost_quorum() {
     run(Options { seconds: 20, ..Options::cluster(5154) }).unwrap();
 }
 
-/// The options of `compat/endurance/simulate.py` for a seed with moving shards.
+/// The options of `harness/compat/endurance/simulate.py` for a seed with moving shards.
 fn moving(seed: u64) -> Options {
     let rates = [(Fault::Split, 2_000), (Fault::Merge, 2_000), (Fault::Move, 2_000), (Fault::Regroup, 500)];
     Options::draw(seed, 3, 60, &Wanted { rates: rates.into(), ..Wanted::all() })

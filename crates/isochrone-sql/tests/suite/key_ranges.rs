@@ -1,4 +1,4 @@
-//! The predicates of `isochrone.key_ranges`. `compat/reports` checks its nodes in a real cluster.
+//! The predicates of `isochrone.key_ranges`. `harness/compat/reports` checks its nodes in a real cluster.
 
 use super::ctid_ranges::{number, read_in_vain};
 use super::*;

@@ -1,4 +1,5 @@
-//! Tests of the lexer, the parser and the printer. `compat/sql/grammar.py` compares them with PostgreSQL.
+//! Tests of the lexer, the parser and the printer. `harness/compat/sql/grammar.py` compares them with
+//! PostgreSQL.
 
 mod errors;
 mod fuzz;

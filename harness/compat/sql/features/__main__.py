@@ -1,6 +1,7 @@
 """Runs random statements of single features on Isochrone and on a live PostgreSQL, and compares the answers.
 
-    ISOCHRONE_BIN=target/release/isochrone compat/sql/features.py [--seeds 100] [--nodes 3] [FEATURE..]
+    ISOCHRONE_BIN=target/release/isochrone \\
+        python3 -m harness.compat.sql.features [--seeds 100] [--nodes 3] [FEATURE..]
 
 A feature is a file in this folder. Its function `statements(rng)` yields a few hundred statements for an empty
 database. SQLSTATEs, tags, column names and rows must agree; where several constraints are violated, either may

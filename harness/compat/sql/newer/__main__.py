@@ -1,6 +1,7 @@
 """Runs random statements of what PostgreSQL 16 to 18 added, on Isochrone and on a live PostgreSQL 18.
 
-    ISOCHRONE_BIN=target/release/isochrone POSTGRES_BINDIR=DIR compat/sql/newer.py [--seeds 100] [TOPIC..]
+    ISOCHRONE_BIN=target/release/isochrone POSTGRES_BINDIR=DIR \\
+        python3 -m harness.compat.sql.newer [--seeds 100] [TOPIC..]
 
 A topic is a file in this folder. Its function `statements(rng)` yields a few hundred statements for an empty
 database, and ROLES lists the roles that they create. SQLSTATEs, tags, rows, and the names and types of

@@ -1,6 +1,7 @@
--- What users do with pinned rows. The simulator and compat/regions/residency.py both run it, at a node of the
--- region {home}. A line is a statement. The first paragraph is the schema; the others may follow in any order
--- and any number of times. {marker} must reach no disk of another region, and {n} is new in each run.
+-- What users do with pinned rows. The simulator and harness/compat/regions/residency.py both run it, at a node
+-- of the region {home}. A line is a statement. The first paragraph is the schema; the others may follow in
+-- any order and any number of times. {marker} must reach no disk of another region, and {n} is new in each
+-- run.
 ALTER DATABASE isochrone PRIMARY REGION "{far}"
 ALTER DATABASE isochrone ADD REGION "{home}"
 CREATE TABLE open (id int8 PRIMARY KEY, note text) LOCALITY REGIONAL

@@ -1,4 +1,5 @@
-//! etcd's API, through its JSON gateway. `compat/etcd/` compares it with etcd, and runs etcd's own clients.
+//! etcd's API, through its JSON gateway. `harness/compat/etcd/` compares it with etcd, and runs etcd's own
+//! clients.
 
 mod access;
 mod elections;

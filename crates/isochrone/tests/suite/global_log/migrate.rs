@@ -1,4 +1,5 @@
-//! `isochrone migrate` from PostgreSQL to one node. `compat/migrate` adds writers, kills and a cluster.
+//! `isochrone migrate` from PostgreSQL to one node. `harness/compat/migrate` adds writers, kills and a
+//! cluster.
 
 use std::process::{Command, Stdio};
 

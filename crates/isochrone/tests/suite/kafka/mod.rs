@@ -1,4 +1,4 @@
-//! Topics, through SQL and through Kafka's protocol. `compat/kafka/` runs Kafka's own clients.
+//! Topics, through SQL and through Kafka's protocol. `harness/compat/kafka/` runs Kafka's own clients.
 
 mod access;
 mod backups;
