@@ -1,6 +1,5 @@
 -- The initial population of TPC-C (clause 4.3.3), for PostgreSQL. harness/bench/tpcc.py sets the variables.
--- The same sizes give the same rows,
--- but for their dates.
+-- The same sizes give the same rows, but for their dates.
 SET seed = 0;
 CREATE FUNCTION uniform(low int, high int) RETURNS int RETURN low + floor(random() * (high - low + 1));
 -- 64 random letters and digits.
