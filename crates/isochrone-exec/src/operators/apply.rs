@@ -101,9 +101,11 @@ pub(crate) async fn apply_item(item: &ApplyItem, row: RowRef<'_>, x: &mut Exec<'
             if call.routine.strict && args.iter().any(Datum::is_null) {
                 return Ok(Datum::Null);
             }
-            let outer = x.before_call()?;
+            let (outer, taken_before) = (x.before_call()?, x.txn.deferred().unread.taken);
             let value = x.txn.session()?.invoke(call, args, Vec::new()).await;
-            x.after_call(outer).and(value)
+            let value = x.after_call(outer).and(value)?;
+            x.state.records_taken += x.txn.deferred().unread.taken.saturating_sub(taken_before);
+            Ok(value)
         }
         ApplyItem::SetVal { sequence, value, called } => {
             let (value, called) = {

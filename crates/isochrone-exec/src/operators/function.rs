@@ -119,11 +119,7 @@ async fn arguments(plan: &CallPlan, items: &[ApplyItem], x: &mut Exec<'_>) -> Re
     if let Some(kept) = kept {
         return Ok(if plan.consumes { Vec::new() } else { kept.values.clone() });
     }
-    let taken_before = x.plan.calls_volatile.then(|| x.txn.deferred().unread.taken);
     let args = x.with_items(items, &plan.call.args, &plan.reserve, Vec::new()).await?;
-    if let Some(before) = taken_before {
-        x.state.records_taken += x.txn.deferred().unread.taken.saturating_sub(before);
-    }
     let bytes = args.iter().map(Datum::extent).sum();
     if plan.kept_for.is_none() && !plan.consumes {
         return x.state.charge(bytes).map(|()| args);

@@ -3,7 +3,7 @@
 //! A group's offsets advance only past the records that are asked for, so a reader may stop at any row of an
 //! operator with [`Intake::OnDemand`]. An operator with [`Intake::Ahead`] must be read to its end. A LIMIT
 //! fails at once if rows are left. A cursor may still be fetched from, so its transaction fails at COMMIT.
-//! A routine that returns a set runs to its end, so it counts as reading ahead.
+//! Any volatile routine may return records that it has consumed. In FROM it runs to its end, so it reads ahead.
 
 use isochrone_plan::node::{Intake, Node};
 use isochrone_types::{Error, SqlState};
@@ -53,7 +53,6 @@ impl Watch {
 pub struct Unread {
     queries: Vec<u64>,
     next: u64,
-    /// How many records the transaction has taken. It tells a query what its routines have consumed.
     pub(crate) taken: usize,
 }
 
@@ -62,6 +61,21 @@ impl Unread {
     #[inline]
     pub fn check(&self) -> Result<(), Error> {
         if self.queries.is_empty() { Ok(()) } else { Err(skipping("a query that was read only in part")) }
+    }
+
+    /// How many records the transaction has taken. It tells a query what its routines have consumed.
+    pub fn taken(&self) -> usize {
+        self.taken
+    }
+
+    /// Notes whether a reader has consumed records left. It keeps its number in `query`.
+    pub fn note(&mut self, query: &mut Option<u64>, has_rest: bool) {
+        if !has_rest {
+            self.queries.retain(|other| Some(*other) != *query);
+        } else if query.is_none_or(|query| !self.queries.contains(&query)) {
+            self.queries.push(*query.insert(self.next));
+            self.next += 1;
+        }
     }
 
     pub(crate) fn mark(&self) -> u64 {
@@ -85,13 +99,7 @@ impl Cursor {
         self.state.demand = 1;
         self.rest = self.next_batch(context).await?;
         self.emitted -= self.rest.as_ref().map_or(0, |rest| rest.len() as u64);
-        let unread = &mut context.txn.deferred().unread;
-        if self.rest.is_none() {
-            unread.queries.retain(|query| Some(*query) != self.unread);
-        } else if self.unread.is_none_or(|query| !unread.queries.contains(&query)) {
-            unread.queries.push(*self.unread.insert(unread.next));
-            unread.next += 1;
-        }
+        context.txn.deferred().unread.note(&mut self.unread, self.rest.is_some());
         Ok(())
     }
 }

@@ -112,7 +112,6 @@ pub use dml::{BoundConflict, BoundConflictAction, BoundDelete, BoundInsert, Boun
 pub use identity::CURSOR_POSITION;
 pub use merge::{BoundMerge, BoundMergeAction, BoundMergeClause};
 pub use returning::BoundReturning;
-pub(crate) use routine::Calls;
 pub(crate) use rows::{COMPOSITE_VALUE, FIELD_OF, RANGE_VALUE};
 pub(crate) use rows::{computed, is_expanded};
 pub use select_list::output_name;

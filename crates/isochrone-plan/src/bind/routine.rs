@@ -48,8 +48,6 @@ pub(crate) struct Calls {
     pub sets_config: bool,
     /// The statement calls `isochrone.consume`.
     pub consumes: bool,
-    /// It calls a routine whose rows may be records that the routine has consumed.
-    pub may_consume: bool,
     /// It calls one that needs the session outside the queries that have AS OF SYSTEM TIME.
     pub in_the_present: bool,
     /// The functions in FROM, by their first columns, and whether the copies of each must share one call.
@@ -68,16 +66,11 @@ impl Calls {
         self.need_session |= !call.detached;
         self.volatile |= !call.detached && is_volatile;
         self.stable |= !call.detached && !is_volatile;
-        self.may_consume |= Calls::may_give_records(call);
-    }
-
-    pub fn may_give_records(call: &Call) -> bool {
-        call.routine.set && !call.detached && call.routine.volatility == isochrone_types::Volatility::Volatile
     }
 
     /// Can the statement take records from a consumer group, by itself or through a routine?
     pub fn may_take_records(&self) -> bool {
-        self.consumes || self.may_consume
+        self.consumes || self.volatile
     }
 }
 

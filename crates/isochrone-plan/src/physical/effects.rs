@@ -3,7 +3,6 @@
 use isochrone_catalog::waiting::WaitingCall::{Size, TriggerDepth, UserName};
 use isochrone_types::Volatility;
 
-use crate::bind::Calls;
 use crate::expr::{Expr, Kind};
 use crate::node::{ApplyItem, Intake, Node, NodeOp};
 use crate::physical::build::Planner;
@@ -46,25 +45,28 @@ impl Planner<'_, '_> {
             return Intake::None;
         }
         let (takes, mut takes_all) = (|sub: usize| self.subs[sub].node.intake != Intake::None, false);
+        let mut own = Intake::None;
         for item in node.items() {
-            item.leaves(&mut |leaf| {
-                takes_all |= match leaf {
-                    ApplyItem::Sub { sub, .. } => takes(*sub),
-                    ApplyItem::Routine(call, ..) => Calls::may_give_records(call),
-                    _ => false,
+            item.leaves(&mut |leaf| match leaf {
+                ApplyItem::Sub { sub, .. } => takes_all |= takes(*sub),
+                ApplyItem::Routine(call, ..) if call.routine.volatility == Volatility::Volatile => {
+                    own = Intake::OnDemand
                 }
+                _ => {}
             });
         }
         node.exprs(&mut |e| takes_all |= e.any(&|e| matches!(e.kind, Kind::SubValue(n, ..) if takes(n))));
-        let below = node.inputs().iter().map(|input| input.intake).max().unwrap_or(Intake::None);
+        let below = node.inputs().iter().map(|input| input.intake).fold(own, Ord::max);
         match &node.op {
             _ if takes_all => Intake::Ahead,
+            NodeOp::Function { .. } if own != Intake::None => Intake::Ahead,
             NodeOp::Function { calls, .. } if calls.iter().any(|call| call.consumes) => Intake::OnDemand,
             NodeOp::Cte { id, .. } => self.ctes[*id].as_ref().map_or(Intake::None, |source| source.intake),
             NodeOp::SetOp { op: SetOpKind::Union, all: true, merge, .. } if merge.is_empty() => below,
             NodeOp::Filter { .. }
             | NodeOp::Project { .. }
             | NodeOp::Apply { .. }
+            | NodeOp::Values { .. }
             | NodeOp::OneTimeFilter { .. }
             | NodeOp::Limit { .. } => below,
             _ if below == Intake::None => below,

@@ -32,6 +32,14 @@ pub(super) struct QueryLoop {
     portions: [usize; 2],
     /// Of a bound cursor.
     position: Option<Position>,
+    /// Its query has consumed records, so the transaction must not commit while the answer has rows left (OP7).
+    has_records: bool,
+    /// Its number among such readers.
+    unread: Option<u64>,
+}
+
+fn records_taken(runner: &Runner<'_>) -> usize {
+    if let Runner::Session(session) = runner { session.txn.records_taken() } else { 0 }
 }
 
 impl QueryLoop {
@@ -44,6 +52,7 @@ impl QueryLoop {
             None if may_exit(steps, frame.at) && steps.iter().all(leaves_schema) => EXITING_LOOP_ROWS,
             None => LOOP_ROWS,
         };
+        let taken = records_taken(&frame.runner);
         let (answer, columns) = frame.rows(query, wanted).await?;
         let (mut portions, mut position) = (PREFETCH_ROWS, None);
         if let Runner::Session(session) = &frame.runner {
@@ -62,6 +71,8 @@ impl QueryLoop {
         Ok(Box::new(QueryLoop {
             columns,
             collations: answer.collations(),
+            has_records: records_taken(&frame.runner) > taken,
+            unread: None,
             answer,
             at: 0,
             portions,
@@ -79,17 +90,24 @@ impl QueryLoop {
         if self.at == self.answer.rows.len()
             && let Some(mut query) = self.answer.rest.take()
         {
-            let [rows, later] = self.portions;
+            let ([rows, later], taken) = (self.portions, records_taken(runner));
             let answer = Answer { compiled: self.answer.compiled.take(), ..runner.answer(usize::MAX) };
             (self.answer, self.at, self.portions) = (answer, 0, [later; 2]);
             let ran = Box::pin(runner.session()?.go_on(&mut query, rows, &mut self.answer)).await?;
             if ran == Outcome::Suspended {
                 self.answer.rest = Some(query);
             }
+            self.has_records |= records_taken(runner) > taken;
         }
         let mut row =
             (self.at < self.answer.rows.len()).then(|| self.answer.rows.take_row(self.at)).transpose()?;
         self.at += 1;
+        if self.has_records
+            && self.answer.may_give_records()
+            && let Some(txn) = runner.session()?.txn.active_mut()
+        {
+            txn.ddl.deferred.unread.note(&mut self.unread, self.at < self.answer.rows.len());
+        }
         let key = row.as_mut().map(|row| row.drain(self.columns.len()..).next().unwrap_or_default());
         if let Some(position) = &self.position {
             position.set(key);

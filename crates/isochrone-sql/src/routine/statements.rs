@@ -188,6 +188,11 @@ impl Answer {
         self.compiled.as_ref().is_some_and(|c| c.planned.consumes())
     }
 
+    /// See [`isochrone_plan::Plan::may_give_records`].
+    pub(super) fn may_give_records(&self) -> bool {
+        self.compiled.as_ref().is_some_and(|c| c.planned.may_give_records())
+    }
+
     /// Was it an INSERT, UPDATE or DELETE?
     pub(super) fn is_change(&self) -> bool {
         self.compiled.as_ref().is_some_and(|c| c.planned.kind.target().is_some())

@@ -34,8 +34,7 @@ pub(crate) async fn declare(
         return Err(Error::syntax("DECLARE CURSOR needs a query that changes nothing"));
     }
     if options.hold && prepared.plan.as_ref().is_some_and(|p| p.plan.consumes()) {
-        return Err(Error::unsupported("isochrone.consume() in a cursor WITH HOLD")
-            .with_detail("COMMIT would move the group's offsets past the rows that were not fetched."));
+        return Err(held_records());
     }
     if !session.shares_transaction() && !options.hold {
         return Err(Error::new(
@@ -115,11 +114,20 @@ pub(crate) async fn run(
 pub(crate) async fn fill_held_cursors(session: &mut Session) -> Result<(), Error> {
     let open = session.cursors.open.iter().filter(|(_, c)| c.options.hold && c.tag.is_none() && !c.failed);
     for name in open.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-        let mut cursor = session.cursors.take_cursor(&name)?;
+        session.txn.active().map_or(Ok(()), |txn| txn.ddl.deferred.unread.check())?;
+        let (mut cursor, taken) = (session.cursors.take_cursor(&name)?, session.txn.records_taken());
         cursor.compute(session, i64::MAX, 0, None).await?;
+        if session.txn.records_taken() > taken {
+            return Err(held_records());
+        }
         session.cursors.open.insert(name, cursor);
     }
     Ok(())
+}
+
+fn held_records() -> Error {
+    Error::unsupported("isochrone.consume() in a cursor WITH HOLD")
+        .with_detail("COMMIT would move the group's offsets past the rows that were not fetched.")
 }
 
 impl Cursor {

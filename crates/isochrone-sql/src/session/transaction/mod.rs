@@ -196,6 +196,11 @@ impl Transaction {
         self.active.as_mut()
     }
 
+    /// How many records the running transaction has taken from consumer groups.
+    pub fn records_taken(&self) -> usize {
+        self.active().map_or(0, |txn| txn.ddl.deferred.unread.taken())
+    }
+
     /// Begins it in the store, for a statement that `arrived` then. `is_alone`: it will have no other.
     pub fn begin(&mut self, settings: &mut Settings, arrived: i64, is_alone: bool) {
         let isolation = self.isolation(settings);

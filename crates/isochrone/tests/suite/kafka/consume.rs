@@ -49,6 +49,8 @@ async fn the_records_that_a_routine_returns_are_not_cut_off() {
     let sql = filled(&server).await;
     let routines = "CREATE FUNCTION batch() RETURNS SETOF int LANGUAGE sql AS 'TABLE next'
         CREATE FUNCTION wrapped() RETURNS SETOF int LANGUAGE plpgsql AS 'BEGIN RETURN QUERY SELECT batch(); END'
+        CREATE FUNCTION one() RETURNS int LANGUAGE sql AS $$SELECT value_text::int FROM isochrone.consume('t', 'g', 1)$$
+        CREATE FUNCTION packed() RETURNS int[] LANGUAGE sql AS 'SELECT array_agg(n) FROM next'
         CREATE FUNCTION plain() RETURNS SETOF int LANGUAGE sql AS 'INSERT INTO done VALUES (1), (2) RETURNING n'";
     run(&sql, routines).await;
     let script = "SELECT * FROM batch() LIMIT 2 => 55000 @0
@@ -57,7 +59,18 @@ async fn the_records_that_a_routine_returns_are_not_cut_off() {
         SELECT * FROM wrapped() OFFSET 1 => 55000 @0
         DO $$DECLARE k int; BEGIN SELECT * INTO k FROM batch(); END$$ => 55000 @0
         SELECT count(*) FROM (SELECT * FROM wrapped() LIMIT 10) s => 10 @10
-        SELECT * FROM plain() LIMIT 1 => 1 @0";
+        SELECT * FROM plain() LIMIT 1 => 1 @0
+        SELECT * FROM (SELECT * FROM batch() UNION ALL SELECT 0) s ORDER BY 1 DESC LIMIT 2 => 55000 @0
+        SELECT one() FROM generate_series(1, 9) LIMIT 2 => 1;2 @2
+        SELECT one() FROM generate_series(1, 9) ORDER BY 1 LIMIT 2 => 55000 @0
+        SELECT one() FROM generate_series(1, 9) OFFSET 3 => 55000 @0
+        SELECT unnest(packed()) LIMIT 2 => 55000 @0
+        SELECT * FROM unnest(packed()) LIMIT 2 => 55000 @0
+        DECLARE c CURSOR WITH HOLD FOR SELECT * FROM batch() => 0A000 @0
+        BEGIN; DECLARE c CURSOR WITH HOLD FOR SELECT * FROM batch(); FETCH c; COMMIT => 55000 @0
+        DO $$DECLARE k int; BEGIN FOR k IN SELECT * FROM batch() LOOP EXIT; END LOOP; END$$ => 55000 @0
+        DO $$DECLARE k int; BEGIN FOR k IN SELECT * FROM batch() LOOP COMMIT; END LOOP; END$$ => 55000 @0
+        DO $$DECLARE k int; BEGIN FOR k IN SELECT * FROM batch() LOOP EXECUTE 'SELECT'; END LOOP; END$$ =>  @10";
     check_outcomes(&sql, script).await;
 }
 
