@@ -100,36 +100,19 @@ install_tools() {
   install_cargo_tool cargo-deny 0.19.0 || echo "cargo-deny could not be installed"
 }
 
+# build PROFILE: builds the binary and all tests.
 build() {
   # Tests find their files by a path that is compiled in. Cargo does not notice that another checkout built them.
-  local built_in=$CARGO_TARGET_DIR/checkout
+  local built_in=$CARGO_TARGET_DIR/checkout-$1
   if [ "$(cat "$built_in" 2>/dev/null)" != "$PWD" ]; then
     grep -rlZ --include='*.rs' CARGO_MANIFEST_DIR crates/*/tests | xargs -0 touch
   fi
-  cargo test --workspace --all-features --locked --no-run
+  cargo test --profile "$1" --workspace --all-features --locked --no-run
   echo "$PWD" >"$built_in"
 }
 
 # Runs tests, and keeps their output for the final count.
 counted() { "$@" 2>&1 | tee -a "$scratch/tests"; }
-
-# fuzz NAME OPTION..: runs a differential fuzzer. Debian installs psycopg only for its own Python.
-fuzz() {
-  local python=python3
-  need python3 "${POSTGRES_BINDIR:-/usr/lib/postgresql/15/bin}/initdb"
-  python3 -c 'import psycopg' 2>/dev/null || python=/usr/bin/python3
-  "$python" -c 'import psycopg' 2>/dev/null || need python3-psycopg
-  ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
-    "$python" -Bm "harness.compat.sql.$1" "${@:2}"
-}
-
-# against_etcd OPTION..: compares random requests with a real etcd.
-against_etcd() {
-  need etcd ip unshare /usr/bin/python3
-  /usr/bin/python3 -c 'import etcd3' 2>/dev/null || need python3-etcd3
-  ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone} \
-    /usr/bin/python3 -m harness.compat.etcd.differential "$@"
-}
 
 # Prints the steps, the skips and the count, and exits. The harness reports a test that skipped itself as
 # passed, which is corrected here.

@@ -7,12 +7,14 @@ cd "$(dirname "$0")/.."
 
 seed=${ISOCHRONE_SEED:-1} factor=${ISOCHRONE_SOAK:-1}
 version_2=7fec35a version_3=885b5d9a version_4=419cc4c1
+bug_schedules='test(/^bank::schedules_find_their_bugs::/)'
 
 # Each row has a name, the time limit in minutes at factor 1, what must be built first, and the command.
 table() {
   local name
   row advisories 30 nothing advisories
-  row build 180 tests build
+  row build 180 tests build soak
+  row quick 60 tests quick
   row seeded-tests 90 tests seeded_tests
   row soak-tests 150 tests soak_tests
   row upgrade-from-3 120 tests upgrade_from "$version_3"
@@ -114,6 +116,7 @@ table() {
     --faults all,regroup=200,move=2000,resize=1000,merge=200,split=200 --cpu-seconds $((300 * factor))
   row rewriting 30 binary simulate --seed "$seed" --seeds 1000000 --seconds 40 --workload rewrites \
     --cpu-seconds $((120 * factor))
+  row bug-schedules 60 tests nextest -E "$bug_schedules"
   row bug-bank 90 tests bug_bank
   row embedded 30 nothing cargo clippy --locked -p isochrone-embedded -- -D warnings
   row arm64 180 nothing .ci/platforms arm64
@@ -204,7 +207,31 @@ install_from_git() {
   ISOCHRONE_BIN=$scratch/bin/isochrone examples
 }
 
-nextest() { cargo nextest run --workspace --all-features --locked "$@"; }
+nextest() { cargo slow-test --workspace --locked "$@"; }
+
+# The checks with fixed seeds and short lengths that need an optimised build. All run, even after a failure.
+quick() {
+  set +e
+  unset ISOCHRONE_SEED ISOCHRONE_SOAK PROPTEST_RNG_SEED
+  export ISOCHRONE_BIN=${ISOCHRONE_BIN:-$built/isochrone}
+  # A migration tool that one test starts.
+  have sqlx || timeout 1200 cargo install sqlx-cli --version 0.9.0 --locked --debug --quiet \
+    --no-default-features --features postgres --root "$cache/tools" || echo "sqlx-cli could not be installed"
+  step "slow tests" counted cargo nextest run --workspace --all-features --locked --cargo-profile soak \
+    --profile default --ignore-default-filter -E "not (default() | $bug_schedules) | test(/^code_size::/)"
+  step definitions isolated sql/definitions --seeds 5
+  step features isolated sql/features --seeds 2
+  step undo isolated sql/undo --seeds 40
+  step etcd against_etcd --requests 3000
+  step "instruction counts" instruction_counts
+  finish
+}
+
+instruction_counts() {
+  [ "$(uname -m)" = x86_64 ] || skip "instruction counts: the bounds are for x86-64"
+  need python3 valgrind pgbench
+  bench/budget.py --check "$built/isochrone"
+}
 
 # The tests that take a seed: faults of real processes, and every crate that has property tests.
 seeded_tests() {
@@ -258,10 +285,17 @@ isolated() {
 
 fuzzer() { isolated "sql/$1" --nodes 3 --seed "$seed" "${@:2}"; }
 
+# against_etcd OPTION..: compares random requests with a real etcd.
+against_etcd() {
+  need etcd ip unshare /usr/bin/python3
+  /usr/bin/python3 -c 'import etcd3' 2>/dev/null || need python3-etcd3
+  /usr/bin/python3 -m harness.compat.etcd.differential "$@"
+}
+
 simulate() { "$ISOCHRONE_BIN" sim "$@"; }
 
 # Bugs cannot be injected into a release build, which ISOCHRONE_BIN may name.
-bug_bank() { "$CARGO_TARGET_DIR/debug/isochrone" sim --bug all; }
+bug_bank() { "$built/isochrone" sim --bug all; }
 
 examples() {
   debian kcat kcat
@@ -287,7 +321,7 @@ postgres_tests() {
 
 grammar() {
   postgres_tests
-  isolated sql/grammar --source "$tests/regress" --binary "$CARGO_TARGET_DIR/debug/examples/verdicts"
+  isolated sql/grammar --source "$tests/regress" --binary "$built/examples/verdicts"
 }
 
 regress() {
@@ -484,6 +518,7 @@ if [ $# = 0 ]; then
 fi
 
 source .ci/lib.sh
+built=$CARGO_TARGET_DIR/soak
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$seed} NEXTEST_PROFILE=soak
 # The seed replays a failure, and a saved case would change the tree under test.
 export PROPTEST_DISABLE_FAILURE_PERSISTENCE=1
@@ -493,7 +528,7 @@ chosen=$1
 row() {
   [ "$1" = "$chosen" ] || return 0
   if [ "$3" = binary ]; then
-    export ISOCHRONE_BIN=${ISOCHRONE_BIN:-$CARGO_TARGET_DIR/debug/isochrone}
+    export ISOCHRONE_BIN=${ISOCHRONE_BIN:-$built/isochrone}
     install_packages || echo "the Debian packages could not be installed"
   else
     install_tools

@@ -2,7 +2,7 @@
 """What short reads, an update, a TPC-B transaction and a job of a queue cost a single node, stage by stage, counted by callgrind.
 
     cargo build --profile profiling && bench/budget.py target/profiling/isochrone
-    bench/budget.py --check target/debug/isochrone       as CI does: fails if the tests' build takes more instructions than its bounds
+    bench/budget.py --check target/soak/isochrone        as the soak does: fails if its build takes more instructions than its bounds
 
 One client sends the same seeded transactions each time. The counts are of all threads; instructions are those in user space, and copies are
 calls of memcpy and memmove. Valgrind runs one thread at a time, so context switches are counted in a run without it.
@@ -44,7 +44,7 @@ SELECT id FROM jobs ORDER BY id FOR UPDATE SKIP LOCKED LIMIT 1 \\gset
 DELETE FROM jobs WHERE id = :id;
 END;
 """
-# Bounds only go down. They are for the tests' build on x86-64, a transaction, without the runtime, whose timers depend on the machine's speed.
+# Bounds only go down. They are for the soak's build on x86-64, a transaction, without the runtime, whose timers depend on the machine's speed.
 Load = collections.namedtuple("Load", "name script protocol transactions instructions_max")
 LOADS = [
     Load("read", READ, "prepared", 2000, 53_500),

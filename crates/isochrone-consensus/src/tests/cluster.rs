@@ -803,11 +803,12 @@ fn c10_five_nodes_agree_while_their_voters_change() {
     assert!(all.leases > 1_000 && all.cuts > 10 && all.stuck == 0, "{all:?}");
 }
 
+/// The soak runs thousands of fresh seeds.
 #[test]
-#[ignore = "soak: thousands of seeds take minutes"]
-fn three_nodes_agree_whatever_happens_for_long() {
+fn three_nodes_agree_under_further_seeds() {
     let from = std::env::var("ISOCHRONE_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or(1_000);
-    let count = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(2_000);
+    let usual = if std::env::var_os("ISOCHRONE_SOAK").is_some() { 2_000 } else { 2 };
+    let count = std::env::var("ISOCHRONE_SEEDS").ok().and_then(|s| s.parse().ok()).unwrap_or(usual);
     let nodes = std::env::var("ISOCHRONE_NODES").ok().and_then(|s| s.parse().ok()).unwrap_or(3);
     isochrone_base::bank::inject(std::env::var("ISOCHRONE_BUG").ok().map(|name| &*name.leak()));
     let stuck = std::panic::AssertUnwindSafe(std::cell::Cell::new(0));

@@ -23,7 +23,9 @@ fn selection(args: &[&str]) -> Selection {
         let Some((package, features)) = line.trim_end_matches(" (*)").split_once('|') else { continue };
         // By itself the library has the features that its users choose.
         if !(package.starts_with("isochrone-embedded v") && args.contains(&"isochrone-embedded")) {
-            let features = features.split_terminator(',').map(String::from).collect();
+            // No package depends on the one whose tests this feature adds.
+            let features = features.split_terminator(',').filter(|name| *name != "system-tests");
+            let features = features.map(String::from).collect();
             selection.entry(package.into()).or_default().insert(features);
         }
     }
@@ -85,7 +87,7 @@ fn the_library_builds_only_what_it_can_use() {
 
 /// Below level 2, a crate calls the generic code that its dependencies have compiled (ADR 89).
 #[test]
-fn the_engine_depends_on_no_unoptimised_crate() {
+fn in_the_soak_the_engine_depends_on_no_unoptimised_crate() {
     let manifest = std::fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let mut unoptimised =
         Vec::from_iter(manifest.lines().filter_map(|line| line.strip_suffix(".opt-level = 0")));

@@ -1,7 +1,7 @@
 //! Every operator, cast, function and aggregate that we have, with edge values of each argument, here and on
 //! PostgreSQL 15; the binary form of every type; and the statements of `differential/*.sql`.
 //!
-//!     cargo nextest run -p isochrone --no-capture differential
+//!     cargo slow-test -p isochrone --no-capture differential
 //!
 //! The tests start an installed PostgreSQL 15 in a temporary directory; without one they skip.
 //! `DIFFERENTIAL_POSTGRES="host=127.0.0.1 user=postgres"` names a running one instead, of the locale C.UTF-8.
