@@ -3,7 +3,8 @@
 //! A group's offsets advance only past the records that are asked for, so a reader may stop at any row of an
 //! operator with [`Intake::OnDemand`]. An operator with [`Intake::Ahead`] must be read to its end. A LIMIT
 //! fails at once if rows are left. A cursor may still be fetched from, so its transaction fails at COMMIT.
-//! Any volatile routine may return records that it has consumed. In FROM it runs to its end, so it reads ahead.
+//! Any volatile routine may return records that it has consumed. In FROM it runs to its end, so it reads
+//! ahead.
 
 use isochrone_plan::node::{Intake, Node};
 use isochrone_types::{Error, SqlState};

@@ -32,7 +32,7 @@ pub(super) struct QueryLoop {
     portions: [usize; 2],
     /// Of a bound cursor.
     position: Option<Position>,
-    /// Its query has consumed records, so the transaction must not commit while the answer has rows left (OP7).
+    /// Its query has consumed records, so no COMMIT may come while the answer has rows left (OP7).
     has_records: bool,
     /// Its number among such readers.
     unread: Option<u64>,
