@@ -22,7 +22,7 @@ from harness.processes import Process, directory, run
 BLOCK = re.compile(r"(?m)^```(\w+)\n((?s:.*?))^```|(?<=\n\n)((?:^    .*\n)+)")
 PROMPT = "isochrone=# "
 # Building and testing are steps of their own.
-NOT_RUN = ("cargo install ", ".ci/")
+NOT_RUN = ("cargo install ", "cargo test")
 
 
 class Reader:
