@@ -217,9 +217,7 @@ fn read(args: &SimArgs) -> Result<Asked> {
     let bug = match &args.bug {
         None => None,
         Some(_) if !bank::IN_THIS_BUILD => {
-            bail!(
-                "--bug: this is a release build, which has no bugs to inject; use `cargo run -- sim --bug ..`"
-            )
+            bail!("--bug: this is a release build, which has no bugs to inject; build with `--profile soak`")
         }
         Some(name) => {
             Some(bugs::find(name).with_context(|| format!("--bug {name}: not in the bank; see --bug list"))?)
@@ -288,9 +286,7 @@ impl Total {
 /// Every bug of the bank that was found before, or that was not, and a table of what became of it.
 fn prove_bugs(args: &SimArgs, known: bool) -> Result<i32> {
     if !bank::IN_THIS_BUILD {
-        bail!(
-            "--bug: this is a release build, which has no bugs to inject; use `cargo run -- sim --bug all`"
-        );
+        bail!("--bug: this is a release build, which has no bugs to inject; build with `--profile soak`");
     }
     say!("| bug | found by | CPU s | runs | where | without it |");
     say!("|---|---|---|---|---|---|");
